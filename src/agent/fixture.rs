@@ -20,6 +20,7 @@ use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::command::NodeAttributes;
+use lictor_state::catalog::timeline::CatalogVersion;
 use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, Command, CommandLevel, Reply, View, apply};
 use lictor_state::cluster::{
@@ -185,6 +186,7 @@ impl FakeCluster {
         let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let (reply, changes) = apply::apply(catalog, revision, Now(0), &command);
         publisher.publish_changes(View::new(catalog.clone()), &changes);
+        publisher.queue_version(CatalogVersion::after_command(catalog, None));
         self.applied.lock().unwrap().push(command);
         reply
     }

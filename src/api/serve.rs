@@ -377,7 +377,8 @@ fn select_relay(
         return remote_datacenter_relay(api, route, head, caller);
     };
     let mut agent = local_agent_forwarding_info(api, caller.effective_http_rules(api));
-    if head.uri.path().starts_with("/v1/internal/ui/") {
+    if ["/v1/internal/ui/", "/v1/catalog/history"].iter().any(|it| head.uri.path().starts_with(it))
+    {
         add_local_dns_settings(api, &mut agent);
     }
     Some((Arc::clone(servers), agent))

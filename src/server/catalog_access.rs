@@ -117,7 +117,14 @@ impl CatalogAccess {
         let raft = host.start_raft(options, publisher).await?;
         let proposer = Arc::new(raft.clone());
         let (backend, datacenters) = (CatalogBackend::Raft(raft), Some(datacenters));
-        let diagnostics = ClusterDiagnostics::new(config, &reader, proposer.clone(), missing, rpc);
+        let diagnostics = ClusterDiagnostics::new(
+            config,
+            &identity.node,
+            &reader,
+            proposer.clone(),
+            missing,
+            rpc,
+        );
         Ok(Self {
             reader,
             proposer,
@@ -188,7 +195,14 @@ impl CatalogAccess {
             _data_dir_lock: data_dir,
         });
         let proposer = Arc::new(servers);
-        let diagnostics = ClusterDiagnostics::new(config, &reader, proposer.clone(), missing, rpc);
+        let diagnostics = ClusterDiagnostics::new(
+            config,
+            &identity.node,
+            &reader,
+            proposer.clone(),
+            missing,
+            rpc,
+        );
         Self {
             reader,
             proposer,

@@ -44,7 +44,10 @@ async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let (mut extracts, unanswered) =
         backend.collect_timelines(TimelineQuery { service, from }).await;
     let respond = || {
+        let settings = backend.dns_settings();
         for extract in &mut extracts {
+            extract
+                .apply_settings(call.is_only_passing(&settings), call.selection_policy(&settings));
             extract.steps.retain(|name, _| call.can_see_service(name));
             extract.events.retain_mut(|it| call.record_if_hidden_by_acl(redact_event(&call, it)));
         }

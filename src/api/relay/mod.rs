@@ -112,7 +112,7 @@ pub struct RelayingAgent {
     /// Whether this request repeats a blocking query whose token has changed, and must not block.
     pub(crate) has_token_changed: bool,
     /// The permissions and rules with which the forwarding agent answers DNS queries. They are sent
-    /// with `/v1/dns/*` and `/v1/internal/ui/*` requests, so that the receiving server computes
+    /// with the requests that report what is in DNS, so that the receiving server computes
     /// the answer that the agent would give.
     pub(crate) dns_profile: Option<Arc<DnsProfile>>,
     /// The forwarding agent's `dns_config.only_passing`, if it sent `dns_profile` and is new enough.

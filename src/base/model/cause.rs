@@ -120,6 +120,14 @@ impl CheckCause {
     }
 
     #[must_use]
+    pub fn is_planned(self) -> bool {
+        matches!(
+            self,
+            Self::HeldInMaintenance | Self::Maintenance | Self::Returning | Self::Terminating
+        )
+    }
+
+    #[must_use]
     pub fn is_hold(self) -> bool {
         matches!(self, Self::Held | Self::HeldInMaintenance)
     }

@@ -283,7 +283,7 @@ pub struct ExternalCheckDefinition {
     pub output_bytes_max: u64,
 }
 
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

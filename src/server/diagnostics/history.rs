@@ -83,7 +83,7 @@ impl ClusterDiagnostics {
             .reader
             .load()
             .has_entire_catalog()
-            .then(|| self.reader.recent_catalog_changes().snapshot(self.started));
+            .then(|| self.timeline.recent_changes().snapshot(self.started));
         AgentHistory { catalog, members: self.member_history.snapshot(self.started) }
     }
 

@@ -88,6 +88,7 @@ enum DiagnosticsRequest {
 impl ClusterDiagnostics {
     pub(crate) fn new(
         config: &Config,
+        node: &NodeName,
         reader: &ViewReader,
         proposer: Arc<dyn Proposer>,
         local_missing: MissingRules,
@@ -99,6 +100,7 @@ impl ClusterDiagnostics {
             is_server: config.server,
             timeline: TimelineRecorder::new(
                 config,
+                node,
                 reader.clone(),
                 Arc::clone(&proposer),
                 member_history.clone(),

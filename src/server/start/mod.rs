@@ -48,7 +48,6 @@ use crate::sockets::ServerSockets;
 use crate::start::readiness::wait_until_ready;
 use crate::start::settings::AgentIdentity;
 use crate::start::takeover::ConsulTakeover;
-use crate::telemetry::catalog_log::CatalogChangeLogger;
 use crate::telemetry::log::LogHandle;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::{gauges, statsd};
@@ -308,10 +307,6 @@ fn spawn_catalog_tasks(
     let log = raft.clone();
     tasks.spawn("Raft log age", || gauges::sample_log_age(log));
     crate::leader::spawn_tasks(context, cluster, raft, tasks);
-    let node = node.clone();
-    tasks.spawn("log of the catalog", move || {
-        CatalogChangeLogger::new(&node, &reader, &proposer).run()
-    });
 }
 
 fn build_banner<'a>(

@@ -13,7 +13,6 @@ use lictor_base::model::marker::BOOTSTRAP_DONE;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
-use lictor_base::model::report::history::HistoryEntry;
 use lictor_base::model::session::{Session, SessionId};
 use lictor_base::model::zone_update::UpdateOutcome;
 use serde::{Deserialize, Serialize};
@@ -274,9 +273,6 @@ pub struct Changes {
     pub is_full_reset: bool,
     /// Sessions that were invalidated while holding locks, for logging.
     pub invalidated_sessions: Vec<InvalidatedSession>,
-    /// Registrations, deregistrations and health changes, to be appended to the in-memory list of
-    /// recent catalog changes (`ChangeHistory`).
-    pub history: Vec<HistoryEntry>,
 }
 
 /// A session that was invalidated while it held locks.
@@ -312,7 +308,6 @@ impl Changes {
         merge_sets(&mut self.topics, later.topics);
         self.is_full_reset |= later.is_full_reset;
         self.invalidated_sessions.extend(later.invalidated_sessions);
-        self.history.extend(later.history);
     }
 }
 

@@ -165,16 +165,17 @@ pub(in crate::catalog) struct Primary {
 }
 
 /// A node with its services and checks.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeEntry {
+    /// The revision at which the node, its services or its checks last changed. It comes first, so
+    /// that comparing two versions visits no row.
+    pub revision: Revision,
     pub node: Arc<Node>,
     pub services: OrdMap<ServiceId, Arc<Service>>,
     /// All checks on the node, including service checks.
     pub checks: OrdMap<CheckId, Arc<Check>>,
     /// The node-level checks, sorted by ID. All instances on the node share this list.
     pub node_checks: Arc<Vec<Arc<Check>>>,
-    /// The revision at which the node, its services or its checks last changed.
-    pub revision: Revision,
 }
 
 impl NodeEntry {

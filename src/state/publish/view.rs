@@ -9,8 +9,6 @@ use crate::catalog::timeline::CatalogVersion;
 use crate::publish::wait::{TopicWaiter, TopicWaiters};
 use arc_swap::{ArcSwap, Guard};
 use lictor_base::model::limits::ENDED_SESSIONS_QUEUED_MAX;
-use lictor_base::model::limits::HISTORY_ENTRIES_MAX;
-use lictor_base::model::report::history::ChangeHistory;
 use lictor_base::util::lock::lock;
 use tokio::sync::Notify;
 
@@ -23,7 +21,6 @@ pub fn view_channel() -> (ViewPublisher, ViewReader) {
         waiters: TopicWaiters::default(),
         blocking_queries: Arc::default(),
         ended_sessions: Mutex::default(),
-        history: ChangeHistory::default(),
         versions: Mutex::default(),
         version_queued: Notify::new(),
     });
@@ -37,7 +34,6 @@ struct ViewChannelInner {
     blocking_queries: Arc<()>,
     /// Sessions that ended while holding locks and have not been logged yet.
     ended_sessions: Mutex<Vec<InvalidatedSession>>,
-    history: ChangeHistory,
     /// The versions of the catalog that the history of services has not compared yet.
     versions: Mutex<Vec<CatalogVersion>>,
     version_queued: Notify,
@@ -67,16 +63,13 @@ impl ViewPublisher {
     }
 
     /// Makes `view` the catalog that readers see, and wakes the blocking queries affected by
-    /// `changes`. Also records the history entries and invalidated sessions in `changes`.
+    /// `changes`. Also records the invalidated sessions in `changes`.
     pub fn publish_changes(&self, view: View, changes: &Changes) {
         if !changes.invalidated_sessions.is_empty() {
             let mut ended = lock(&self.shared.ended_sessions);
             let capacity = ENDED_SESSIONS_QUEUED_MAX.saturating_sub(ended.len());
             ended.extend(changes.invalidated_sessions.iter().take(capacity).cloned());
         }
-        // One entry more than fits makes the history record that it is incomplete.
-        let excess = changes.history.len().saturating_sub(HISTORY_ENTRIES_MAX + 1);
-        self.shared.history.extend(changes.history.iter().skip(excess).cloned());
         if changes.is_full_reset {
             self.publish_and_wake_all(view);
         } else {
@@ -94,6 +87,7 @@ impl ViewPublisher {
     /// Queues a version for the history of services. If the queue is full, the version replaces the
     /// previous one.
     pub fn queue_version(&self, mut version: CatalogVersion) {
+        version.is_replayed = !self.has_published();
         let mut versions = lock(&self.shared.versions);
         if versions.len() == VERSIONS_QUEUED_MAX {
             versions.pop();
@@ -140,13 +134,6 @@ impl ViewReader {
     #[must_use = "no later call returns them again"]
     pub fn take_ended_sessions_with_locks(&self) -> Vec<InvalidatedSession> {
         std::mem::take(&mut *lock(&self.shared.ended_sessions))
-    }
-
-    /// Returns the recent changes to nodes, services and checks. The history is empty on an agent
-    /// that caches only part of the catalog.
-    #[must_use]
-    pub fn recent_catalog_changes(&self) -> &ChangeHistory {
-        &self.shared.history
     }
 
     #[must_use = "no later call returns them again"]

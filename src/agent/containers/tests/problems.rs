@@ -199,8 +199,13 @@ async fn requested_stops_and_restarts_are_not_failures_in_either_history() {
         }
     }
     publish(&engine, HealthStatus::Critical).await;
-    for history in [&harness.agent.history, harness.reader.recent_catalog_changes()] {
-        let entries = history.snapshot(Now(0)).entries;
+    let mut of_catalog = Vec::new();
+    for pair in harness.reader.take_queued_versions().windows(2) {
+        pair[1].visit_changes_since(&pair[0], |node, it| {
+            of_catalog.extend(pair[1].describe_row(node, it));
+        });
+    }
+    for entries in [harness.agent.history.take_unsaved(true), of_catalog] {
         let states =
             entries.iter().filter(|it| it.kind == HistoryKind::Check && it.state != "passing");
         let states: Vec<_> = states.map(|it| it.state.as_str()).collect();

@@ -111,7 +111,7 @@ impl StateMachine {
                 let started = Instant::now();
                 let command = encoded.command();
                 let by = encoded.changed_by().map(|by| catalog.add_token_description(by));
-                let (reply, mut changes) = if matches!(command, Command::Restore(_)) {
+                let (reply, changes) = if matches!(command, Command::Restore(_)) {
                     free_in_background(catalog);
                     block_in_place(|| apply(catalog, revision, now, command))
                 } else {
@@ -123,9 +123,11 @@ impl StateMachine {
                 self.state
                     .position
                     .raise_revision_offset(revision, self.state.catalog.table_revisions().applied);
-                changes.history.iter_mut().for_each(|it| it.by.clone_from(&by));
                 if changes.is_full_reset
-                    || changes.topics.iter().any(|it| matches!(it, Topic::Service(_)))
+                    || changes
+                        .topics
+                        .iter()
+                        .any(|it| matches!(it, Topic::Node(_) | Topic::Service(_)))
                 {
                     self.publisher
                         .queue_version(CatalogVersion::after_command(&self.state.catalog, by));

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! apply ─ CatalogVersion ─► queue ─► EventDeriver ─► TimelineStore ─► history.log
+//!                             └────► RowChange ─► recent changes, log
 //! ```
 //! Nothing waits for the file. Of the configured size, the events in memory may take a quarter and
 //! the file a half, which leaves room for the second file during a compaction.
@@ -15,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use lictor_base::model::name::ServiceName;
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::history::ChangeHistory;
 use lictor_base::model::report::timeline::{ServiceEvent, TimelineExtract, TimelineQuery};
@@ -33,6 +34,7 @@ use self::file::HistoryRecord;
 use self::state::RecorderState;
 use crate::api_backend::RunningAgentHandle;
 use crate::clock;
+use crate::telemetry::catalog_log::CatalogChangeLogger;
 
 pub(crate) struct TimelineRecorder {
     /// `None` without a data directory.
@@ -44,6 +46,8 @@ pub(crate) struct TimelineRecorder {
     /// Withdraws a dismissed alarm at once, so that a server that has missed the dismissal does not
     /// receive it.
     dismissed: Notify,
+    catalog_history: ChangeHistory,
+    logger: CatalogChangeLogger,
     member_history: ChangeHistory,
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
@@ -52,6 +56,7 @@ pub(crate) struct TimelineRecorder {
 impl TimelineRecorder {
     pub(super) fn new(
         config: &Config,
+        node: &NodeName,
         reader: ViewReader,
         proposer: Arc<dyn Proposer>,
         member_history: ChangeHistory,
@@ -67,6 +72,8 @@ impl TimelineRecorder {
             retention: config.settings.history_retention,
             state: OnceCell::new(),
             dismissed: Notify::new(),
+            catalog_history: ChangeHistory::default(),
+            logger: CatalogChangeLogger::new(node.clone()),
             member_history,
             reader,
             proposer,
@@ -81,27 +88,20 @@ impl TimelineRecorder {
                 sleep(BATCH_DELAY).await;
                 // Unlike `update`, this does not move the other tasks to another thread.
                 let diagnostics = Arc::clone(&handle.diagnostics);
-                let _ = spawn_blocking(move || {
-                    let recorder = &diagnostics.timeline;
-                    drop(recorder.state.get().map(|state| recorder.catch_up(state)));
-                })
-                .await;
+                let _ = spawn_blocking(move || _ = diagnostics.timeline.recent_changes()).await;
             }
         };
         let expire = async {
             loop {
                 let cutoff = clock::now().before(self.retention);
-                self.update(|state| {
-                    if state.store.expire(cutoff) {
-                        state.unsaved = None;
-                    }
-                })
-                .await;
+                self.update(|state| state.needs_rewrite |= state.store.expire(cutoff)).await;
                 sleep(self.retention.clamp(RETRY_DELAY, EXPIRY_INTERVAL)).await;
             }
         };
         let work = async {
-            let all = async { tokio::join!(biased; record, expire, self.track_problems(handle)) };
+            let log = self.logger.run(&self.reader, &*self.proposer);
+            let all =
+                async { tokio::join!(biased; log, record, expire, self.track_problems(handle)) };
             stop.run_until_cancelled(all).await;
             sleep(FINAL_SAVE_TIMEOUT).await;
         };
@@ -122,6 +122,11 @@ impl TimelineRecorder {
             state.store.extract(&query, |name| view.service(name.folded()).is_some())
         })
         .await
+    }
+
+    pub(super) fn recent_changes(&self) -> &ChangeHistory {
+        block_in_place(|| drop(self.state.get().map(|state| self.catch_up(state))));
+        &self.catalog_history
     }
 
     /// Records a dismissal if its service has vanished, and returns whether it has.
@@ -157,11 +162,16 @@ impl TimelineRecorder {
     fn catch_up<'a>(&self, state: &'a Mutex<RecorderState>) -> MutexGuard<'a, RecorderState> {
         let mut state = lock(state);
         for version in self.reader.take_queued_versions() {
+            version.visit_changes_since(&state.deriver.previous, |node, change| {
+                self.logger.log_change(&node.node.name, change, &version);
+                // Otherwise, the change has another revision at the other servers.
+                if version.is_successor {
+                    self.catalog_history.extend(version.describe_row(node, change));
+                }
+            });
             state.record_version(&version);
         }
-        if self.proposer.leader_contact().has_leader {
-            state.extend_coverage(clock::now());
-        }
+        state.record_leadership(self.proposer.leader_contact().has_leader, clock::now());
         state
     }
 
@@ -170,7 +180,7 @@ impl TimelineRecorder {
         let loaded = spawn_blocking(move || RecorderState::load(path.as_deref(), bytes_max)).await;
         let (state, [catalog, members]) =
             loaded.unwrap_or_else(|_| RecorderState::load(None, bytes_max));
-        self.reader.recent_catalog_changes().prepend_saved(catalog);
+        self.catalog_history.extend(catalog);
         self.member_history.prepend_saved(members);
         Mutex::new(state)
     }
@@ -196,7 +206,7 @@ impl TimelineRecorder {
             }
             let result = self.save(path.clone(), is_final).await;
             if let Err(error) = &result {
-                self.update(|state| state.unsaved = None).await;
+                self.update(|state| state.needs_rewrite = true).await;
                 if !has_failed {
                     tracing::warn!(%error, "cannot save the history of services, which a restart may lose");
                 }
@@ -222,21 +232,18 @@ impl TimelineRecorder {
     fn plan_write(&self, state: &mut RecorderState, is_final: bool) -> FileWrite {
         let cutoff = clock::now().before(self.retention);
         let changes = |includes_saved| {
-            let [catalog, members] = [self.reader.recent_catalog_changes(), &self.member_history]
-                .map(|history| {
-                    history
-                        .take_unsaved(includes_saved)
-                        .into_iter()
-                        .filter(move |it| cutoff <= it.time)
-                });
+            let [catalog, members] = [&self.catalog_history, &self.member_history].map(|history| {
+                history.take_unsaved(includes_saved).into_iter().filter(move |it| cutoff <= it.time)
+            });
             catalog.map(HistoryRecord::Catalog).chain(members.map(HistoryRecord::Member))
         };
         for record in changes(false) {
             state.save(&record);
         }
-        let is_idle = !is_final && state.unsaved.as_ref().is_some_and(Vec::is_empty);
+        let is_idle = !is_final && state.unsaved.is_empty();
         state.save_coverage(if is_idle { IDLE_SAVE_INTERVAL } else { Duration::ZERO });
-        if let Some(lines) = state.unsaved.replace(Vec::new()) {
+        let lines = std::mem::take(&mut state.unsaved);
+        if !std::mem::take(&mut state.needs_rewrite) {
             return FileWrite::Append(lines);
         }
         state.room = self.bytes_max / 2;

@@ -117,7 +117,7 @@ fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
         id: it.id.clone(),
         // The cause of a vanished name lists clients, which a reader may not be allowed to see.
         action: if it.vanished_from.is_some() {
-            "it is gone, but still requested"
+            "clients request a name without instances"
         } else {
             &it.cause
         }
@@ -181,7 +181,7 @@ fn find_vanished_names(
     problems.collect()
 }
 
-const POLL_INTERVAL: Duration = Duration::from_secs(3);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A lookup within this time after the removal may have been under way already.
 const DNS_GRACE: Duration = Duration::from_secs(5);

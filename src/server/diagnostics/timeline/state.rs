@@ -17,19 +17,21 @@ use crate::diagnostics::timeline::file::{HistoryRecord, read_records};
 #[derive(Default)]
 pub(super) struct RecorderState {
     pub(super) store: TimelineStore,
-    /// `None` if the file must be written again in full.
-    pub(super) unsaved: Option<Vec<u8>>,
+    pub(super) unsaved: Vec<u8>,
+    pub(super) needs_rewrite: bool,
     /// The bytes that may be appended to the file before it must be compacted.
     pub(super) room: usize,
     /// Why the file could not be read. It must then not be replaced.
     pub(super) read_error: Option<String>,
-    deriver: EventDeriver,
+    pub(super) deriver: EventDeriver,
     /// The last event that an earlier process has recorded, until the Raft log is replayed up to it.
     replay_until: Option<EventPosition>,
     /// The start and the end of the current period of recording.
     period: Option<(Now, Now)>,
     /// The time up to which the file covers that period.
     saved_until: Now,
+    /// Since when the server has had no leader, and whether an event says so.
+    leaderless: Option<(Now, bool)>,
     /// The events that started the current problems.
     problems: BTreeMap<ProblemKey, Arc<ServiceEvent>>,
 }
@@ -37,7 +39,8 @@ pub(super) struct RecorderState {
 impl RecorderState {
     /// Also returns the saved changes of the catalog and of the members.
     pub(super) fn load(path: Option<&Path>, bytes_max: usize) -> (Self, [Vec<HistoryEntry>; 2]) {
-        let mut state = Self { store: TimelineStore::new(bytes_max), ..Self::default() };
+        let mut state =
+            Self { store: TimelineStore::new(bytes_max), needs_rewrite: true, ..Self::default() };
         let (mut catalog, mut members) = (Vec::new(), Vec::new());
         // The file is in chronological order, so intact lines enclose the time of a damaged one.
         let (mut latest, mut is_damaged, mut gaps) = (Now(0), false, Vec::new());
@@ -91,9 +94,12 @@ impl RecorderState {
 
     /// Queues a line for the file, and returns its length.
     pub(super) fn save(&mut self, record: &HistoryRecord) -> usize {
-        let bytes = record.encode(self.unsaved.as_mut().unwrap_or(&mut Vec::new()));
+        let bytes = record.encode(&mut self.unsaved);
         self.room = self.room.saturating_sub(bytes);
-        self.unsaved.take_if(|_| self.room == 0);
+        self.needs_rewrite |= self.room == 0;
+        if self.needs_rewrite {
+            self.unsaved.clear();
+        }
         bytes
     }
 
@@ -125,8 +131,21 @@ impl RecorderState {
         }
     }
 
-    /// Notes that the server is recording and has a leader.
-    pub(super) fn extend_coverage(&mut self, now: Now) {
+    /// Extends the period of recording while there is a leader, and ends it when that is lost.
+    pub(super) fn record_leadership(&mut self, has_leader: bool, now: Now) {
+        if !has_leader {
+            let (since, is_recorded) = self.leaderless.get_or_insert((now, false));
+            if !*is_recorded && ELECTION_TIME_MAX <= now.since(*since) {
+                *is_recorded = true;
+                let at = EventPosition { time: now, ..EventPosition::default() };
+                let (kind, action) = (EventKind::Leaderless, "no leader".to_owned());
+                self.save_coverage(Duration::ZERO);
+                self.record(ServiceEvent { at, kind, action, ..ServiceEvent::default() });
+                self.period = None;
+            }
+            return;
+        }
+        self.leaderless = None;
         let current = self.period.filter(|(start, end)| *start <= now && now.since(*end) < GAP_MIN);
         if current.is_none() {
             self.save_coverage(Duration::ZERO);
@@ -178,8 +197,13 @@ impl RecorderState {
     }
 }
 
-/// A shorter time without a leader, such as an election, does not interrupt a period of recording.
+/// A shorter time without a leader does not interrupt a period of recording.
+const ELECTION_TIME_MAX: Duration = Duration::from_secs(2);
+
+/// A longer pause of the process does.
 const GAP_MIN: Duration = Duration::from_secs(12);
+
+const _: () = assert!(super::problems::POLL_INTERVAL.as_millis() < GAP_MIN.as_millis());
 
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(3_600);
 

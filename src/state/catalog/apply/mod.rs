@@ -88,9 +88,6 @@ pub fn apply(
     if before.has_dns_visible_change(&DnsTables::from_catalog(catalog), &changes) {
         serial::advance_catalog_zone_serial(catalog);
     }
-    for entry in &mut changes.history {
-        (entry.revision, entry.time) = (revision, now);
-    }
     // Restoring a backup can set the catalog's revision higher than `revision`, which is derived
     // from the Raft log index. Keep the higher of the two.
     catalog.tables.applied = catalog.tables.applied.max(revision);

@@ -2,16 +2,11 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::{
-    CONTAINER_CHECK_PREFIX, Check, CheckedService, SERF_HEALTH, maintenance_check_ids,
-    redacted_first_line,
-};
-use lictor_base::model::definition::Probe;
+use lictor_base::model::check::{Check, CheckedService, SERF_HEALTH};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
-use lictor_base::model::report::history::HistoryEntry;
 use lictor_base::model::service::Service;
 
 use crate::catalog::apply::{coordinates, session};
@@ -154,15 +149,6 @@ fn upsert_node(
         if after.id.is_empty() {
             after.id.clone_from(&before.id);
         }
-        if before.address != after.address {
-            let output =
-                redacted_first_line(&format!("address {} to {}", before.address, after.address));
-            changes
-                .history
-                .push(HistoryEntry { output, ..HistoryEntry::for_node(name, "changed") });
-        }
-    } else {
-        changes.history.push(HistoryEntry::for_node(name, "registered"));
     }
     catalog.put_node(&Arc::new(after), revision);
     catalog.tables.nodes = revision;
@@ -211,8 +197,6 @@ fn upsert_service(
     }
     let id = after.id.clone();
     let name_before = current_service_name(catalog, node, &id);
-    let state = if name_before.is_some() { "changed" } else { "registered" };
-    changes.history.push(HistoryEntry::for_service(node, &after, state));
     catalog.put_service(node, &Arc::new(after), revision);
     catalog.tables.services = revision;
     // If the instance was re-registered under another service name, the old service may have lost
@@ -290,8 +274,6 @@ pub(super) fn register_check(
         after.modify_revision = before.modify_revision;
         if after.status == before.status {
             after.status_since = before.status_since;
-        } else {
-            changes.history.push(build_history_entry(entry, &after, state));
         }
         // On a node with an agent, re-registering an identical check is a no-op. On a node without
         // one, it still advances the revision: such nodes are monitored by programs like
@@ -305,8 +287,6 @@ pub(super) fn register_check(
             return;
         }
         record_services_affected_by_check(catalog, node, &before, changes);
-    } else if after.is_maintenance() {
-        changes.history.push(HistoryEntry::for_maintenance(&after, "in maintenance"));
     }
     // Set these fields only after the comparison, so that they never change `modify_revision`. A
     // CAS then has the same result on a server that was rolled back and ignores them. The write
@@ -316,22 +296,6 @@ pub(super) fn register_check(
     after.settings.clone_from(&state.settings);
     catalog.intern_check_settings(&mut after);
     store_check(catalog, revision, &Arc::new(after), changes);
-}
-
-/// Describes the status change of `check`, which `state` has caused and `node` does not have yet.
-fn build_history_entry(node: &NodeEntry, check: &Check, state: &CheckRegistration) -> HistoryEntry {
-    let is_container = |check: &&Check| check.kind == Probe::Container.kind();
-    let container = Some(check).filter(is_container).or_else(|| {
-        let id = format!("{CONTAINER_CHECK_PREFIX}{}", state.service_id.as_ref()?.folded());
-        node.checks.get(id.as_str()).map(Arc::as_ref).filter(is_container)
-    });
-    let is_in_maintenance = maintenance_check_ids(state.service_id.as_ref())
-        .any(|id| node.checks.contains_key(id.as_str()));
-    let entry = HistoryEntry { is_in_maintenance, ..HistoryEntry::for_check(check) };
-    match container {
-        Some(container) => entry.in_container(&container.output, state.has_passed == Some(true)),
-        None => entry,
-    }
 }
 
 /// Returns whether `state` registers a critical check that was passing or warning earlier.
@@ -392,7 +356,6 @@ pub(super) fn remove_node(
     }
     coordinates::remove_coordinates(catalog, revision, node, changes);
     catalog.remove_empty_node(node);
-    changes.history.push(HistoryEntry::for_node(node, "deregistered"));
     catalog.tables.nodes = revision;
     catalog.tables.node_extinction = revision;
     changes.topics.insert(Topic::Nodes);
@@ -412,7 +375,6 @@ pub(super) fn remove_service(
         remove_check(catalog, revision, node, &check.id, changes);
     }
     catalog.remove_service(node, id, revision);
-    changes.history.push(HistoryEntry::for_service(node, service, "deregistered"));
     catalog.tables.services = revision;
     if !catalog.services.contains_key(&service.name) {
         catalog.tables.service_extinction = revision;
@@ -436,9 +398,6 @@ pub(super) fn remove_check(
         return;
     };
     catalog.remove_check(node, id, revision);
-    if check.is_maintenance() {
-        changes.history.push(HistoryEntry::for_maintenance(&check, "back from maintenance"));
-    }
     catalog.tables.checks = revision;
     changes.rows.insert(RowKey::Check(node.clone(), id.clone()));
     changes.topics.insert(Topic::Checks);

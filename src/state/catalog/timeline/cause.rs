@@ -1,9 +1,8 @@
 //! Explains the difference between two versions of an instance.
 
-use std::mem::discriminant;
-
+use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
-use lictor_base::model::health::{HealthSeverity, HealthStatus};
+use lictor_base::model::health::Eligibility;
 use lictor_base::model::report::history::{Attribution, ChangeSource};
 use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, STARTING_OUTPUT};
 use lictor_base::model::report::timeline::{EventKind, ServiceEvent};
@@ -11,75 +10,56 @@ use lictor_base::model::report::timeline::{EventKind, ServiceEvent};
 use crate::catalog::state::Instance;
 use crate::catalog::timeline::CatalogVersion;
 
-/// Whether an instance is in DNS, or else the check that best explains why it is not.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum InstanceState<'a> {
-    InDns,
-    Maintenance(&'a Check),
-    Failed(&'a Check),
-    BadAddress,
+/// Returns the cause of an instance's state, and its check. A bad address is a failure without a
+/// check. A hold comes after the failure that has led to it.
+pub(super) fn find_cause(instance: &Instance) -> (CheckCause, Option<&Check>) {
+    let causes = instance.checks().map(|it| (it.cause_at(it.status_since), Some(&**it)));
+    let bad_address = (!instance.has_usable_address()).then_some((CheckCause::Failed, None));
+    let causes = bad_address.into_iter().chain(causes).filter(|it| it.0 != CheckCause::None);
+    causes
+        .min_by_key(|&(it, _)| (it == CheckCause::Warning, it.is_failover(), it))
+        .unwrap_or_default()
 }
 
-impl<'a> InstanceState<'a> {
-    pub(super) fn of(instance: &'a Instance) -> Self {
-        let critical = || instance.checks().filter(|it| it.status == HealthStatus::Critical);
-        if let Some(check) = critical()
-            .find(|it| it.cause().severity() == HealthSeverity::Maintenance && !is_hold(it))
-        {
-            Self::Maintenance(check)
-        } else if instance.has_usable_address() {
-            critical().min_by_key(|it| is_hold(it)).map_or(Self::InDns, |check| Self::Failed(check))
-        } else {
-            Self::BadAddress
+/// Returns the action that leads to an instance's state, and its detail.
+fn describe_state(instance: &Instance) -> (String, &str) {
+    let (action, detail) = match find_cause(instance) {
+        (CheckCause::None, _) => ("", ""),
+        (_, None) => (BAD_ADDRESS_OUTPUT, ""),
+        (CheckCause::Returning, Some(check)) => ("withheld", &*check.notes),
+        (cause, Some(check)) if cause.is_planned() => {
+            ("maintenance", maintenance_reason(check.texts().summarize()).unwrap_or_default())
         }
-    }
+        (cause, Some(check)) if cause.is_failover() => (cause.label(), &*check.notes),
+        (_, Some(check)) if check.is_serf_health() => ("its node failed", &*check.output),
+        (CheckCause::Starting, Some(check)) if check.output.is_empty() => (STARTING_OUTPUT, ""),
+        (_, Some(Check { id, status, output, .. })) => {
+            return (
+                format!("check `{id}`"),
+                if output.is_empty() { status.as_str() } else { output },
+            );
+        }
+    };
+    (action.to_owned(), detail)
+}
 
-    /// Returns the action that leads to this state, and its detail.
-    fn describe(self) -> (String, &'a str) {
-        match self {
-            Self::InDns => (String::new(), ""),
-            Self::BadAddress => (BAD_ADDRESS_OUTPUT.to_owned(), ""),
-            Self::Maintenance(check) if check.is_ending_maintenance() => {
-                ("withheld".to_owned(), &check.notes)
-            }
-            Self::Maintenance(check) => {
-                let reason = maintenance_reason(check.texts().summarize());
-                ("maintenance".to_owned(), reason.unwrap_or_default())
-            }
-            Self::Failed(check) if is_hold(check) => ("held".to_owned(), &check.notes),
-            Self::Failed(check) if check.is_serf_health() => {
-                ("its node failed".to_owned(), &check.output)
-            }
-            Self::Failed(check)
-                if check.output.is_empty() && check.is_in_first_run(check.status_since) =>
-            {
-                (STARTING_OUTPUT.to_owned(), "")
-            }
-            Self::Failed(check) if check.output.is_empty() => {
-                (format!("check `{}`", check.id), "critical")
-            }
-            Self::Failed(check) => (format!("check `{}`", check.id), &check.output),
-        }
+fn describe_in_one_line(instance: &Instance) -> String {
+    match describe_state(instance) {
+        (action, "") => action,
+        (action, detail) => format!("{action}: {}", detail.trim_start()),
     }
+}
 
-    fn describe_in_one_line(self) -> String {
-        match self.describe() {
-            (action, "") => action,
-            (action, detail) => format!("{action}: {}", detail.trim_start()),
-        }
-    }
-
-    /// Returns whether the cause differs, other than in the output of the same failure.
-    fn differs_from(self, other: Self) -> bool {
-        match (self, other) {
-            (Self::Failed(old), Self::Failed(new)) => {
-                old.id != new.id
-                    || (old.output.is_empty() && !new.output.is_empty())
-                    || (old.has_result, new.has_result) == (Some(false), Some(true))
+/// Returns whether the state differs, other than in the output of the same failure.
+fn has_new_state(old: &Instance, new: &Instance) -> bool {
+    old.eligibility() != new.eligibility()
+        || match [old, new].map(find_cause) {
+            [(before, _), (after, _)] if before.is_planned() && after.is_planned() => false,
+            [(before, Some(was)), (after, Some(is))] if before == after && was.id == is.id => {
+                was.output.is_empty() && !is.output.is_empty()
             }
-            _ => discriminant(&self) != discriminant(&other),
+            [before, after] => before != after,
         }
-    }
 }
 
 /// Returns the kind and the cause of an event, or `None` if the change does not concern DNS clients.
@@ -90,7 +70,7 @@ pub(super) fn describe_change(
 ) -> Option<ServiceEvent> {
     let mut by = version.by.clone();
     let (action, detail) = match instances {
-        [None, new] => ("registered".to_owned(), InstanceState::of(new?).describe_in_one_line()),
+        [None, new] => ("registered".to_owned(), describe_in_one_line(new?)),
         [Some(_), None] if !version.has_removed_node => ("deregistered".to_owned(), String::new()),
         [Some(_), None]
             if version.by.as_ref().is_some_and(|it| it.source == ChangeSource::Agent) =>
@@ -100,68 +80,58 @@ pub(super) fn describe_change(
         }
         [Some(_), None] => ("its node was deregistered".to_owned(), String::new()),
         [Some(old), Some(new)] => {
-            let (edits, [before, after]) =
-                (list_edits(old, new), [old, new].map(InstanceState::of));
+            let edits = list_edits(old, new);
             if !edits.is_empty() {
-                (edits.join(", "), after.describe_in_one_line())
-            } else if before.differs_from(after) {
-                let is_planned =
-                    [before, after].iter().any(|it| matches!(it, InstanceState::Maintenance(_)));
+                (edits.join(", "), describe_in_one_line(new))
+            } else if has_new_state(old, new) {
+                let is_planned = [old, new].iter().any(|it| find_cause(it).0.is_planned());
                 // Do not attribute a check's result to the token that registered the check.
                 let is_result = old.checks().count() == new.checks().count()
                     && new.checks().any(|it| it.is_serf_health());
                 by = maintenance_ended_by
                     .or(by)
                     .filter(|by| is_planned || !(is_result || by.is_automatic()));
-                describe_transition(before, new)
+                describe_transition(old, new)
             } else {
                 return None;
             }
         }
     };
-    let kind = match instances.map(|it| it.map(InstanceState::of) == Some(InstanceState::InDns)) {
-        [false, true] => EventKind::Entered,
-        [true, false] => EventKind::Left,
-        [true, true] | [false, false] => EventKind::Changed,
-    };
-    Some(ServiceEvent {
-        kind,
-        action,
-        by,
-        detail: redacted_first_line(&detail),
-        ..ServiceEvent::default()
-    })
+    let eligibility = instances.map(|it| it.map_or(Eligibility::Never, Instance::eligibility));
+    let kind = EventKind::from_transition(eligibility.map(|it| it.is_in_dns(false, false)));
+    let is_conditional =
+        eligibility.iter().any(|it| matches!(it, Eligibility::Warning | Eligibility::Failing));
+    let (eligibility, detail) =
+        (is_conditional.then_some(eligibility), redacted_first_line(&detail));
+    Some(ServiceEvent { kind, eligibility, action, by, detail, ..ServiceEvent::default() })
 }
 
-fn describe_transition(before: InstanceState<'_>, new: &Instance) -> (String, String) {
-    let after = InstanceState::of(new);
-    let action = match (before, after) {
-        (InstanceState::Maintenance(_), _) => "maintenance ended".to_owned(),
-        (InstanceState::Failed(old), InstanceState::InDns) => {
+fn describe_transition(old: &Instance, new: &Instance) -> (String, String) {
+    let action = match [old, new].map(find_cause) {
+        [(before, _), _] if before.is_planned() => "maintenance ended".to_owned(),
+        [(before, Some(old)), (after @ (CheckCause::None | CheckCause::Warning), _)]
+            if before != after =>
+        {
             match new.checks().find(|it| it.id == old.id) {
                 Some(check) if check.is_serf_health() => "its node returned".to_owned(),
                 Some(check) => {
                     return (format!("check `{}`", check.id), check.status.as_str().to_owned());
                 }
-                None if is_hold(old) => "released".to_owned(),
+                None if before.is_failover() => "released".to_owned(),
                 None => format!("check `{}` was removed", old.id),
             }
         }
-        (InstanceState::InDns, InstanceState::Failed(check))
-            if !check.has_passed() && check.is_in_first_run(check.status_since) =>
+        [(CheckCause::None | CheckCause::Warning, _), (CheckCause::Starting, Some(check))]
+            if !check.has_passed() =>
         {
             format!("check `{}` was added", check.id)
         }
         _ => {
-            let (action, detail) = after.describe();
+            let (action, detail) = describe_state(new);
             return (action, detail.to_owned());
         }
     };
-    (action, after.describe_in_one_line())
-}
-
-fn is_hold(check: &Check) -> bool {
-    check.cause().is_failover()
+    (action, describe_in_one_line(new))
 }
 
 /// Lists the changes of address, port and priority, with both values.

@@ -1,15 +1,18 @@
-//! Derives the events of services by comparing successive versions of the catalog.
+//! Derives the catalog's changes by comparing its successive versions. The history of services, the
+//! recent changes, flapping and the log have no other source.
 //!
 //! The versions share most of their data, so a comparison visits only what has changed. The task
 //! that applies commands merely queues them.
 
 mod cause;
+mod rows;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use lictor_base::model::cause::CheckCause;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::{Priority, Revision};
 use lictor_base::model::report::history::Attribution;
@@ -17,24 +20,28 @@ use lictor_base::model::report::timeline::{
     EventKind, EventPosition, InstanceCounts, ServiceEvent,
 };
 
-use self::cause::{InstanceState, describe_change};
-use crate::catalog::state::{Catalog, Instance, ServiceEntry};
+use self::cause::{describe_change, find_cause};
+pub use self::rows::RowChange;
+use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
 
-/// The services after one command.
+/// The nodes and services after one command.
 #[derive(Clone, Default)]
 pub struct CatalogVersion {
     pub at: EventPosition,
     /// Whether no version is missing between the previous one and this one.
     pub is_successor: bool,
+    /// Whether the server is still catching up after its start.
+    pub is_replayed: bool,
     by: Option<Attribution>,
     restored: Revision,
-    has_removed_node: bool,
+    pub has_removed_node: bool,
+    nodes: OrdMap<NodeName, Arc<NodeEntry>>,
     services: OrdMap<ServiceName, Arc<ServiceEntry>>,
 }
 
 #[derive(Default)]
 pub struct EventDeriver {
-    previous: CatalogVersion,
+    pub previous: CatalogVersion,
     tallies: BTreeMap<ServiceName, Tally>,
 }
 
@@ -42,7 +49,7 @@ pub struct EventDeriver {
 #[derive(Default)]
 struct Tally {
     counts: InstanceCounts,
-    /// The number of instances in DNS with each priority.
+    /// The number of instances in DNS with each priority other than the default.
     priorities: BTreeMap<Priority, u32>,
     last_served: Option<Priority>,
     /// The sources that ended the maintenance of instances whose checks are being rerun.
@@ -62,7 +69,9 @@ impl CatalogVersion {
         Self {
             at: EventPosition { time: tables.clock, revision: tables.applied, number: 0 },
             is_successor: true,
+            is_replayed: false,
             by,
+            nodes: catalog.nodes.clone(),
             restored: tables.restored,
             has_removed_node: tables.node_extinction == tables.applied,
             services: catalog.services.clone(),
@@ -151,7 +160,9 @@ impl Tally {
             let action = format!("{omitted} more instances changed at the same time");
             events.push(ServiceEvent { counts, action, ..ServiceEvent::default() });
         }
-        if let Some(&best) = self.priorities.keys().next()
+        let has_default = self.priorities.values().sum::<u32>() < self.counts.in_dns;
+        let served = self.priorities.keys().copied().chain(has_default.then(Priority::default));
+        if let Some(best) = served.min()
             && let Some(last) =
                 self.last_served.replace(best).filter(|last| *last != best && has_moved)
         {
@@ -173,18 +184,16 @@ impl Tally {
     fn count(&mut self, instance: Option<&Instance>, change: i32) {
         let Some(instance) = instance else { return };
         let add = |count: &mut u32| *count = count.saturating_add_signed(change);
-        add(&mut self.counts.instances);
-        match InstanceState::of(instance) {
-            InstanceState::InDns => {
-                add(&mut self.counts.in_dns);
-                let count = self.priorities.entry(instance.service.priority).or_default();
-                add(count);
-                if *count == 0 {
-                    self.priorities.remove(&instance.service.priority);
-                }
+        let (eligibility, priority) = (instance.eligibility(), instance.service.priority);
+        self.counts.add(eligibility, change);
+        match find_cause(instance).0 {
+            CheckCause::Starting => add(&mut self.counts.starting),
+            cause if cause.is_planned() => add(&mut self.counts.maintenance),
+            _ if eligibility.is_in_dns(false, false) && !priority.is_default() => {
+                add(self.priorities.entry(priority).or_default());
+                self.priorities.retain(|_, count| 0 < *count);
             }
-            InstanceState::Maintenance(_) => add(&mut self.counts.maintenance),
-            InstanceState::Failed(_) | InstanceState::BadAddress => {}
+            _ => {}
         }
     }
 }
@@ -206,3 +215,6 @@ const INSTANCES_LISTED_MAX: usize = 20;
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod row_tests;

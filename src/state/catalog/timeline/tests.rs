@@ -65,6 +65,7 @@ fn events_explain_each_change() {
         db-1 on a left DNS, 1 of 2, its node failed: no response
         db failed over, 1 of 2, priority 5 took over from priority 1
         web on a left DNS, 0 of 1, its node failed: no response
+        db-2 on b changed, 1 of 2, check `disk`: nearly full
         db-2 on b left DNS, 0 of 2, maintenance by its agent: new kernel
         db-2 on b changed, 0 of 2, maintenance ended by its agent: check `disk`: full
         db-2 on b entered DNS, 1 of 2, check `disk`: passing

@@ -3,7 +3,7 @@
 mod source;
 mod summary;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -11,17 +11,15 @@ use serde::{Deserialize, Serialize};
 
 pub use self::source::{Attribution, Author, ChangeSource};
 pub use self::summary::{HistoryLine, summarize_history};
-use crate::model::check::{Check, maintenance_reason, redacted_first_line};
 use crate::model::health::HealthStatus;
 use crate::model::limits::HISTORY_ENTRIES_MAX;
 use crate::model::marker::CONTAINER_STATE_INFIX;
 use crate::model::name::{NodeName, ServiceName};
 use crate::model::number::Revision;
-use crate::model::service::Service;
 use crate::model::time::Now;
 use crate::util::lock::lock;
 
-/// The most recent [`HISTORY_ENTRIES_MAX`] changes. Clones share the same log.
+/// At most [`HISTORY_ENTRIES_MAX`] recent changes. Clones share the same log.
 #[derive(Clone, Debug, Default)]
 pub struct ChangeHistory(Arc<Mutex<HistoryLog>>);
 
@@ -73,14 +71,12 @@ pub enum HistoryKind {
 }
 
 impl ChangeHistory {
-    /// Appends changes, evicting the oldest entries if the log is full.
+    /// Appends changes, evicting others if the log is full.
     pub fn extend(&self, entries: impl IntoIterator<Item = HistoryEntry>) {
         for entry in entries {
             let mut log = lock(&self.0);
-            if log.entries.len() == HISTORY_ENTRIES_MAX
-                && let Some(oldest) = log.entries.pop_front()
-            {
-                log.since = oldest.time;
+            if log.entries.len() == HISTORY_ENTRIES_MAX {
+                log.evict(entry.time);
             }
             log.entries.push_back(entry);
             log.unsaved += 1;
@@ -112,6 +108,43 @@ impl ChangeHistory {
     }
 }
 
+impl HistoryLog {
+    /// Removes a quarter of the entries, so that no subject displaces another: first those that are
+    /// older than a day, then the older ones of the subjects that have the most. All subjects without
+    /// a failure or a maintenance count as one, and so do all that are deregistered.
+    fn evict(&mut self, now: Now) {
+        let mut is_registered = BTreeMap::new();
+        for HistoryEntry { node, service, state, .. } in &self.entries {
+            if !matches!(&**state, "registered" | "changed" | "passing" | "deregistered") {
+                is_registered.insert((node, service), true);
+            } else if let Some(known) = is_registered.get_mut(&(node, service)) {
+                *known = state != "deregistered";
+            }
+        }
+        let (mut counts, mut ranked) = (BTreeMap::new(), Vec::new());
+        for (age, entry) in self.entries.iter().rev().enumerate() {
+            let subject = is_registered.get_key_value(&(&entry.node, &entry.service));
+            let count = counts.entry(subject.map(|(key, it)| it.then_some(key))).or_insert(0);
+            ranked.push((
+                PROTECTED_AGE_MAX < now.since(entry.time),
+                *count / PROTECTED_ENTRIES,
+                age,
+            ));
+            *count += 1;
+        }
+        let cutoff = *ranked.clone().select_nth_unstable(HISTORY_ENTRIES_MAX / 4 * 3).1;
+        self.unsaved = ranked.iter().take(self.unsaved).filter(|it| **it < cutoff).count();
+        for (entry, rank) in std::mem::take(&mut self.entries).into_iter().zip(ranked.iter().rev())
+        {
+            if *rank < cutoff {
+                self.entries.push_back(entry);
+            } else {
+                self.since = self.since.max(entry.time);
+            }
+        }
+    }
+}
+
 impl HistoryEntry {
     /// Creates an entry for a node. The caller fills in the time and revision.
     #[must_use]
@@ -130,24 +163,6 @@ impl HistoryEntry {
         }
     }
 
-    #[must_use]
-    pub fn for_service(node: &NodeName, service: &Service, state: &str) -> Self {
-        let (id, service) = (service.id.to_string(), Some(service.name.clone()));
-        Self { kind: HistoryKind::Service, id, service, ..Self::for_node(node, state) }
-    }
-
-    /// Creates an entry for a check whose status has changed.
-    #[must_use]
-    pub fn for_check(check: &Check) -> Self {
-        Self {
-            kind: HistoryKind::Check,
-            service: check.service.as_ref().map(|service| service.name.clone()),
-            id: check.id.to_string(),
-            output: redacted_first_line(&check.output),
-            ..Self::for_node(&check.node, check.status.as_str())
-        }
-    }
-
     /// Records why a check of a container's service became critical if it has not failed, so that
     /// deployments do not count as flapping. `container_output` is the output of the container's
     /// own check. A check that has never passed was reset by a restart.
@@ -159,17 +174,6 @@ impl HistoryEntry {
             state.clone_into(&mut self.state);
         }
         self
-    }
-
-    /// Creates an entry for the start or end of maintenance, attributed to the affected node or
-    /// instance.
-    #[must_use]
-    pub fn for_maintenance(check: &Check, state: &str) -> Self {
-        let output = redacted_first_line(maintenance_reason(&check.notes).unwrap_or_default());
-        let entry = Self { output, ..Self::for_node(&check.node, state) };
-        let Some(checked) = &check.service else { return entry };
-        let (id, service) = (checked.id.to_string(), Some(checked.name.clone()));
-        Self { kind: HistoryKind::Service, id, service, ..entry }
     }
 
     /// Returns whether the entry records a check becoming critical.
@@ -197,6 +201,11 @@ pub fn is_flapping(failures: &[Now]) -> bool {
 
 /// A check is flapping if it becomes critical this many times within an hour.
 pub const FLAP_FAILURES: usize = 3;
+
+/// Enough entries of one subject to show that it flaps.
+const PROTECTED_ENTRIES: usize = 4 * FLAP_FAILURES;
+
+const PROTECTED_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 const FLAP_WINDOW: Duration = Duration::from_secs(3_600);
 

@@ -20,7 +20,7 @@ fn full_history_advances_its_start_time() {
     assert_eq!(history.snapshot(Now(7)).since, Now(7));
     history.extend([entry(1_001, HistoryKind::Node, "", "alive")]);
     let snapshot = history.snapshot(Now(7));
-    assert_eq!((snapshot.since, snapshot.entries.len()), (Now(60_000), HISTORY_ENTRIES_MAX));
+    assert_eq!((snapshot.since, snapshot.entries.len()), (Now(250 * 60_000), 751));
 }
 
 #[test]
@@ -48,4 +48,24 @@ fn summary_has_one_line_per_subject() {
         check `seldom` on n1: 4 × critical, 4 × passing; last passing (HTTP 500 at 124)
         node n1: failed, alive"]]
     .assert_eq(&lines.join("\n"));
+}
+
+#[test]
+fn churn_of_other_services_hides_no_flapping() {
+    let history = ChangeHistory::default();
+    for minute in 0..4 {
+        history
+            .extend(["critical", "passing"].map(|it| entry(minute, HistoryKind::Check, "up", it)));
+        for job in 0..600 {
+            let change = |name: &str, state| HistoryEntry {
+                service: ServiceName::new(name).ok(),
+                ..entry(minute, HistoryKind::Service, "", state)
+            };
+            history.extend(["registered", "passing"].map(|it| change(&format!("new-{job}"), it)));
+            history
+                .extend(["critical", "deregistered"].map(|it| change(&format!("job-{job}"), it)));
+            history.extend(["critical", "passing"].map(|it| change("noisy", it)));
+        }
+    }
+    assert_eq!(history.take_unsaved(false).iter().filter(|it| it.id == "up").count(), 8);
 }

@@ -1,8 +1,8 @@
 //! Defines the history of each service: when its instances entered and left DNS, and why.
 //!
 //! Every server derives the same events from the Raft log, and stores them outside it. A reader
-//! merges the extracts of all servers, so that one fills the gaps of another. An instance counts as
-//! in DNS if it is not critical and has a usable address, because the other rules differ by agent.
+//! merges the extracts of all servers, so that one fills the gaps of another. The stored counts
+//! assume the default DNS settings, and the reader applies those of its agent.
 
 mod report;
 mod store;
@@ -11,8 +11,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::report::{Availability, AvailabilityState, Period, ReportedEvent, TimelineReport};
+pub use self::report::{
+    Availability, AvailabilityState, Gap, Period, ReportedEvent, TimelineReport,
+};
 pub use self::store::TimelineStore;
+use crate::model::check::is_default;
+use crate::model::config::dns::SelectionPolicy;
+use crate::model::health::{Eligibility, is_failing_open};
 use crate::model::name::{NodeName, ServiceName};
 use crate::model::number::Revision;
 use crate::model::report::history::Attribution;
@@ -30,6 +35,9 @@ pub struct ServiceEvent {
     pub id: String,
     /// The service's instances afterwards. `None` unless the event comes from the catalog.
     pub counts: Option<InstanceCounts>,
+    /// The instance before and after the event, if `kind` depends on the DNS settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eligibility: Option<[Eligibility; 2]>,
     /// The cause reads `ACTION by SOURCE: DETAIL`, without the parts that are missing.
     pub action: String,
     pub by: Option<Attribution>,
@@ -64,6 +72,8 @@ pub enum EventKind {
     Resolved,
     /// An operator has confirmed that the service is gone on purpose.
     Dismissed,
+    /// The server has no leader, which explains the gap in its coverage.
+    Leaderless,
     /// An instance changed without entering or leaving DNS. Unknown kinds from later versions also
     /// deserialize to this.
     #[default]
@@ -78,6 +88,13 @@ pub struct InstanceCounts {
     pub in_dns: u32,
     pub instances: u32,
     pub maintenance: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub starting: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub warning: u32,
+    /// The failed instances that failing open includes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub failing: u32,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -98,6 +115,65 @@ pub struct TimelineExtract {
     pub is_truncated: bool,
 }
 
+impl EventKind {
+    /// Takes whether the instance was in DNS before and after the event.
+    #[must_use]
+    pub fn from_transition(is_in_dns: [bool; 2]) -> Self {
+        match is_in_dns {
+            [false, true] => Self::Entered,
+            [true, false] => Self::Left,
+            _ => Self::Changed,
+        }
+    }
+}
+
+impl InstanceCounts {
+    pub fn add(&mut self, eligibility: Eligibility, change: i32) {
+        for (count, applies) in [
+            (&mut self.instances, true),
+            (&mut self.in_dns, eligibility.is_in_dns(false, false)),
+            (&mut self.warning, eligibility == Eligibility::Warning),
+            (&mut self.failing, eligibility == Eligibility::Failing),
+        ] {
+            *count = count.saturating_add_signed(change * i32::from(applies));
+        }
+    }
+
+    /// Corrects `in_dns`, and returns whether the service fails open.
+    fn apply_settings(&mut self, only_passing: bool, fail_open: Option<u8>) -> bool {
+        let all = self.in_dns.saturating_add(self.failing);
+        let healthy = self.in_dns.saturating_sub(if only_passing { self.warning } else { 0 });
+        let is_open = is_failing_open(fail_open, healthy as usize, (all - healthy) as usize);
+        self.in_dns = if is_open { all } else { healthy };
+        is_open
+    }
+}
+
+impl TimelineExtract {
+    /// Makes the counts and the events match the DNS of an agent with these settings.
+    pub fn apply_settings(&mut self, only_passing: bool, policy: &SelectionPolicy) {
+        let apply = |counts: &mut InstanceCounts, name: &ServiceName| {
+            counts.apply_settings(only_passing, policy.fail_open.lookup(name.folded()))
+        };
+        for (name, steps) in &mut self.steps {
+            for (_, counts) in steps {
+                apply(counts, name);
+            }
+        }
+        for ServiceEvent { service, counts, eligibility, kind, .. } in &mut self.events {
+            let (Some(name), Some(counts)) = (service, counts) else { continue };
+            let (mut before, is_open) = (*counts, apply(counts, name));
+            if let Some([old, new]) = *eligibility {
+                before.add(old, 1);
+                before.add(new, -1);
+                let was_in_dns = old.is_in_dns(only_passing, apply(&mut before, name));
+                *kind =
+                    EventKind::from_transition([was_in_dns, new.is_in_dns(only_passing, is_open)]);
+            }
+        }
+    }
+}
+
 impl ServiceEvent {
     /// Returns a clause such as `web-1 on app1 left DNS`.
     #[must_use]
@@ -113,8 +189,8 @@ impl ServiceEvent {
             EventKind::Failover => "failed over",
             EventKind::Changed | EventKind::Observed => "changed",
             EventKind::Crashed => "crashed",
-            EventKind::Problem => "has a problem",
-            EventKind::Resolved => "is no longer reported",
+            EventKind::Problem | EventKind::Leaderless => "has a problem",
+            EventKind::Resolved => "no longer has this problem",
             EventKind::Dismissed => "is gone on purpose",
         };
         format!("{subject} {predicate}")

@@ -1,11 +1,13 @@
 //! Merges the servers' extracts into the response of `/v1/catalog/history`.
 
+use std::cmp::max_by_key;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::check::FIRST_RUN_MAX;
 use crate::model::limits::TIMELINE_EVENTS_MAX;
 use crate::model::name::ServiceName;
 use crate::model::report::timeline::{
@@ -23,6 +25,18 @@ pub struct TimelineReport {
     pub is_truncated: bool,
     pub services: Vec<Availability>,
     pub events: Vec<ReportedEvent>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub gaps: Vec<Gap>,
+}
+
+/// A period in which no server was both recording and in contact with a leader.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct Gap {
+    pub from: String,
+    pub seconds: f64,
+    /// Whether a server was running without a leader. Only the report on all services sets it.
+    pub is_leaderless: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -88,7 +102,12 @@ impl TimelineReport {
             coverage.extend(extract.coverage);
             events.extend(extract.events);
             for (service, more) in extract.steps {
-                steps.entry(service).or_default().extend(more);
+                let steps = steps.entry(service).or_default();
+                // An older server has the same step with fewer counts.
+                for (at, counts) in more {
+                    let known = steps.entry(at).or_insert(counts);
+                    *known = max_by_key(*known, counts, |it| (it.starting, it.warning, it.failing));
+                }
             }
         }
         coverage.sort_unstable();
@@ -99,11 +118,20 @@ impl TimelineReport {
             }
             is_overlapping
         });
+        let (leaderless, events): (Vec<_>, _) =
+            events.into_iter().partition(|it| it.kind == EventKind::Leaderless);
+        let ends = coverage.iter().skip(1).map(|it| it.0).chain([window.end]);
+        let gaps = coverage.iter().zip(ends).map(|(&(_, start), end)| Gap {
+            from: start.max(window.start).to_string(),
+            seconds: end.since(start.max(window.start)).as_secs_f64(),
+            is_leaderless: leaderless.iter().any(|it| (start..end).contains(&it.at.time)),
+        });
         let mut older = merge_events(events, &steps);
         Self {
             from: window.start.to_string(),
             until: window.end.to_string(),
             unanswered: Vec::new(),
+            gaps: gaps.filter(|it| GAP_SECONDS_MIN <= it.seconds).collect(),
             events: older.split_off(older.len().saturating_sub(TIMELINE_EVENTS_MAX)),
             is_truncated: is_truncated || !older.is_empty(),
             services: steps
@@ -137,17 +165,21 @@ impl InstanceCounts {
         match (self.in_dns, self.in_dns.saturating_add(self.maintenance) < self.instances) {
             (0, false) if 0 < self.maintenance => AvailabilityState::Maintenance,
             (0, _) => AvailabilityState::Down,
-            (_, true) => AvailabilityState::Degraded,
-            (_, false) => AvailabilityState::Up,
+            (_, false) if self.failing == 0 => AvailabilityState::Up,
+            _ => AvailabilityState::Degraded,
         }
     }
 }
 
 /// Leaves out the events that repeat what another server has already reported.
 fn merge_events(
-    events: BTreeSet<ServiceEvent>,
+    mut events: Vec<ServiceEvent>,
     steps: &BTreeMap<ServiceName, Steps>,
 ) -> Vec<ReportedEvent> {
+    // An older server has the same event with fewer fields.
+    events.sort_by_key(|it| (it.at, it.eligibility.is_none()));
+    events
+        .dedup_by(|next, kept| next.counts.is_some() && (next.at, &next.id) == (kept.at, &kept.id));
     let mut problems = BTreeMap::new();
     let reported = events.into_iter().filter_map(|event| {
         let steps = event.service.as_ref().and_then(|name| steps.get(name));
@@ -177,8 +209,19 @@ fn merge_events(
 fn split_into_periods(steps: &Steps, coverage: &[(Now, Now)], window: &Range<Now>) -> Vec<Period> {
     // The leader's clock may have been ahead, so the latest step applies by the end of the window.
     let latest = window.end.before(Duration::from_millis(1));
-    let counts: BTreeMap<_, _> =
+    let mut counts: BTreeMap<_, _> =
         steps.iter().map(|(at, counts)| (at.time.min(latest), *counts)).collect();
+    // A service's availability begins with its first result, or when that is overdue.
+    let overdue = counts.keys().next().map_or(latest, |first| first.after(FIRST_RUN_MAX));
+    while let Some(first) = counts
+        .first_entry()
+        .filter(|it| *it.key() < overdue && it.get().starting == it.get().instances.max(1))
+    {
+        let starting = first.remove();
+        if counts.range(..=overdue).next().is_none() {
+            counts.insert(overdue, starting);
+        }
+    }
     let counts_at = |time| {
         let span = coverage.get(coverage.partition_point(|(_, end)| *end <= time))?;
         counts.range(..=time).next_back().filter(|_| span.0 <= time).map(|(_, it)| *it)
@@ -196,3 +239,6 @@ fn split_into_periods(steps: &Steps, coverage: &[(Now, Now)], window: &Range<Now
     });
     periods.collect()
 }
+
+/// The coverage is sampled, so a shorter gap may be only an election.
+const GAP_SECONDS_MIN: f64 = 4.0;

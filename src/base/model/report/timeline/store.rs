@@ -121,10 +121,10 @@ impl TimelineStore {
         is_listed: impl Fn(&ServiceName) -> bool,
     ) -> TimelineExtract {
         let events = self.timelines.get(&query.service).into_iter().flat_map(Timeline::events);
-        let mut events = events.rev().filter(|it| query.from <= it.at.time);
-        let coverage = self.coverage.iter().map(|(start, end)| (*start, *end));
+        let mut events =
+            events.rev().filter(|it| query.from <= it.at.time || it.kind == EventKind::Leaderless);
         let mut extract = TimelineExtract {
-            coverage: coverage.filter(|(_, end)| query.from < *end).collect(),
+            coverage: self.coverage.clone().into_iter().collect(),
             steps: BTreeMap::new(),
             events: events.by_ref().take(TIMELINE_EVENTS_MAX).map(|it| (**it).clone()).collect(),
             is_truncated: events.next().is_some(),
@@ -145,9 +145,10 @@ impl TimelineStore {
         selected.sort_by_key(|(_, timeline)| timeline.0.len());
         let mut remaining = TIMELINE_STEPS_MAX;
         for (waiting, (name, timeline)) in (1..=selected.len()).rev().zip(selected) {
-            let mut is_needed = true;
-            let mut steps = (timeline.events().rev().filter_map(|it| Some((it.at, it.counts?))))
-                .take_while(|(at, _)| std::mem::replace(&mut is_needed, query.from < at.time));
+            let steps = || timeline.events().rev().filter_map(|it| Some((it.at, it.counts?)));
+            // One earlier step gives the counts at the start of the period.
+            let mut steps =
+                steps().take(steps().take_while(|(at, _)| query.from < at.time).count() + 1);
             let newest: Vec<_> = steps.by_ref().take(remaining.div_ceil(waiting)).collect();
             remaining -= newest.len();
             extract.is_truncated |= steps.next().is_some();

@@ -12,7 +12,7 @@ fn step(service: &str, second: u64, in_dns: u32, instances: u32) -> ServiceEvent
     ServiceEvent {
         at: EventPosition { time: Now(second * 1_000), revision: Revision(second), number: 0 },
         service: Some(name(service)),
-        counts: Some(InstanceCounts { in_dns, instances, maintenance: 0 }),
+        counts: Some(InstanceCounts { in_dns, instances, ..InstanceCounts::default() }),
         ..ServiceEvent::default()
     }
 }

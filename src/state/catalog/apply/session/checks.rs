@@ -9,7 +9,6 @@ use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::number::Revision;
-use lictor_base::model::report::history::HistoryEntry;
 use lictor_base::model::session::Session;
 
 use crate::catalog::apply::registration::store_check_without_invalidation;
@@ -73,7 +72,6 @@ fn store_result(
     }
     if status != before.status {
         after.status_since = catalog.tables.clock;
-        changes.history.push(HistoryEntry::for_check(&after));
     }
     store_check_without_invalidation(catalog, revision, &Arc::new(after), changes);
 }

@@ -1,18 +1,19 @@
+//! Tests the rows that commands change, and the sessions that they end.
+
 use expect_test::{Expect, expect};
-use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
-use lictor_state::catalog::{Catalog, Command, View, apply};
 use serde_json::json;
 
-use super::diff::{CatalogChange, diff_views};
+use crate::catalog::timeline::CatalogVersion;
+use crate::catalog::{Catalog, Command, apply};
 
-/// A catalog under test, and its view at the previous diff.
+/// A catalog under test, and its version at the previous diff.
 #[derive(Default)]
 struct DiffFixture {
     catalog: Catalog,
-    last_view: View,
+    previous: CatalogVersion,
 }
 
 impl DiffFixture {
@@ -30,10 +31,14 @@ impl DiffFixture {
                 format!("lost {} {:?}", locks.join(","), invalidated.cause)
             }));
         }
-        let view = View::new(self.catalog.clone());
-        let local_node = NodeName::new("own").unwrap();
-        lines.extend(diff_views(&self.last_view, &view, &local_node).iter().map(format_change));
-        self.last_view = view;
+        let version = CatalogVersion::after_command(&self.catalog, None);
+        version.visit_changes_since(&self.previous, |node, change| {
+            let entry = version.describe_row(node, change).filter(|it| it.node.as_str() != "own");
+            lines.extend(
+                entry.map(|it| format!("{:?} {}/{} {}", it.kind, it.node, it.id, it.state)),
+            );
+        });
+        self.previous = version;
         expected.assert_eq(&lines.join("\n"));
     }
 }
@@ -71,48 +76,20 @@ fn parse_command(line: &str) -> Command {
     serde_json::from_value(value).unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 
-fn format_change(change: &CatalogChange<'_>) -> String {
-    match change {
-        CatalogChange::NodeAdded(node) => format!("node {} came", node.name),
-        CatalogChange::NodeRemoved(node) => format!("node {node} went"),
-        CatalogChange::ServiceAdded(node, service) => {
-            format!("service {} on {node} came", service.id)
-        }
-        CatalogChange::ServiceUpdated(node, service) => {
-            format!("service {} on {node} changed", service.id)
-        }
-        CatalogChange::ServiceRemoved(node, id) => format!("service {id} on {node} went"),
-        CatalogChange::CheckStatus(check, before) => {
-            format!("check {} on {}: {before:?} to {}", check.id, check.node, check.status)
-        }
-    }
-}
-
 #[test]
-fn changes_are_logged_except_on_the_local_node() {
+fn each_changed_row_has_an_entry() {
     let mut fixture = DiffFixture::default();
-    fixture.check("node own web\ncheck own c critical", &expect![[r#""#]]);
     fixture.check(
-        "node ext web\ncheck ext good passing\ncheck ext bad critical",
-        &expect![[r#"
-        node ext came
-        service web on ext came
-        check bad on ext: None to critical"#]],
+        "node ext web\ncheck ext bad critical",
+        &expect!["Node ext/ registered\nService ext/web registered"],
     );
-    fixture.check("node ext web\ncheck ext bad critical\nnode other", &expect!["node other came"]);
+    fixture.check("node ext web\ncheck ext bad critical", &expect![""]);
     fixture.check(
-        "node ext web 2\nnode ext db\ncheck ext bad passing",
-        &expect![[r#"
-        service db on ext came
-        service web on ext changed
-        check bad on ext: Some(Critical) to passing"#]],
+        "node ext web 2\ncheck ext bad passing",
+        &expect!["Service ext/web changed\nCheck ext/bad passing"],
     );
-    fixture.check(
-        "drop ext web\ndrop other\ndrop own",
-        &expect![[r#"
-        service web on ext went
-        node other went"#]],
-    );
+    fixture.check("check ext _node_maintenance critical", &expect!["Node ext/ in maintenance"]);
+    fixture.check("drop ext", &expect!["Node ext/ deregistered\nService ext/web deregistered"]);
 }
 
 #[test]

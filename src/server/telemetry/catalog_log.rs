@@ -1,0 +1,206 @@
+//! Logs leader changes, catalog changes on other nodes, and sessions that ended while holding
+//! locks.
+//!
+//! Changes to this agent's own node are logged by the local agent, which also knows what caused
+//! them.
+
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use lictor_agent::CheckStatusChange;
+use lictor_base::model::cause::CheckCause;
+use lictor_base::model::check::Check;
+use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::LOCKS_LISTED_MAX;
+use lictor_base::model::name::{CheckId, NodeName, ServiceId};
+use lictor_base::model::session::SessionBehavior;
+use lictor_base::model::time::{GoDuration, Now};
+use lictor_base::supervise::repeats::{RepeatSummary, RepeatSuppressor};
+use lictor_base::util::lock::lock;
+use lictor_state::catalog::reply::{InvalidatedSession, InvalidationCause, Topic};
+use lictor_state::catalog::timeline::{CatalogVersion, RowChange};
+use lictor_state::cluster::{ClusterStatus, Proposer};
+use lictor_state::publish::ViewReader;
+use tokio::time::sleep;
+
+use crate::clock;
+
+/// Logs the changes of the catalog and of the leader.
+pub(crate) struct CatalogChangeLogger {
+    node: NodeName,
+    repeats: Mutex<RepeatSuppressor<LogSubject>>,
+    started: Instant,
+}
+
+/// The object that a log line refers to. Repeated lines are suppressed per subject.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum LogSubject {
+    Node(NodeName),
+    Service(NodeName, ServiceId),
+    Check(NodeName, CheckId),
+    /// The KV locks that were released because sessions of the named node ended.
+    Locks(NodeName),
+}
+
+impl CatalogChangeLogger {
+    pub(crate) fn new(node: NodeName) -> Self {
+        Self { node, repeats: Mutex::default(), started: clock::monotonic() }
+    }
+
+    /// Logs the changes of the leader, the lost locks, and the summaries of suppressed lines.
+    pub(crate) async fn run(&self, reader: &ViewReader, proposer: &dyn Proposer) {
+        let (mut leadership, mut leader) = (proposer.watch_leadership(), None);
+        let mut changed = reader.register_waiter(vec![
+            Topic::Nodes,
+            Topic::Services,
+            Topic::Checks,
+            Topic::Sessions,
+        ]);
+        loop {
+            let cluster = proposer.cluster_status();
+            if std::mem::replace(&mut leader, cluster.leader) != cluster.leader {
+                log_leader(&cluster);
+            }
+            for ended in reader.take_ended_sessions_with_locks() {
+                if self.admit(&LogSubject::Locks(ended.session.node.clone())) {
+                    log_lost_locks(&ended);
+                }
+            }
+            lock(&self.repeats).take_due_summaries(self.now()).iter().for_each(log_repeat_summary);
+            if lock(&self.repeats).next_deadline().is_none() {
+                tokio::select! {
+                    biased;
+                    () = changed.changed() => {}
+                    Ok(()) = leadership.changed() => {}
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    pub(crate) fn log_change(
+        &self,
+        name: &NodeName,
+        change: RowChange<'_>,
+        version: &CatalogVersion,
+    ) {
+        let subject = match change {
+            _ if *name == self.node || !tracing::enabled!(tracing::Level::INFO) => return,
+            RowChange::Node(None, _) | RowChange::Node(_, None) => LogSubject::Node(name.clone()),
+            RowChange::Service(_, None) if version.has_removed_node => return,
+            RowChange::Service(_, Some(it)) | RowChange::Service(Some(it), _) => {
+                LogSubject::Service(name.clone(), it.id.clone())
+            }
+            RowChange::Check(old, Some(new)) if result_of(old) != result_of(Some(new)) => {
+                LogSubject::Check(name.clone(), new.id.clone())
+            }
+            _ => return,
+        };
+        if self.admit(&subject) {
+            log_row(name.as_str(), change);
+        }
+    }
+
+    fn admit(&self, subject: &LogSubject) -> bool {
+        lock(&self.repeats).record_and_should_log(subject, self.now())
+    }
+
+    fn now(&self) -> Now {
+        Now::default().after(clock::monotonic() - self.started)
+    }
+}
+
+/// A missing check and a starting one count as passing, so that a normal start logs no warning.
+fn result_of(check: Option<&Check>) -> HealthStatus {
+    check
+        .filter(|it| it.has_passed() || it.cause_at(it.status_since) != CheckCause::Starting)
+        .map_or(HealthStatus::Passing, |it| it.status)
+}
+
+fn log_leader(cluster: &ClusterStatus) {
+    let Some(leader) = cluster.leader else {
+        return tracing::warn!(
+            "cluster leadership lost: writes must wait until a new leader is elected"
+        );
+    };
+    if cluster.is_leader {
+        tracing::info!(term = cluster.term, "cluster leadership acquired");
+    }
+    let name = cluster.peers.iter().find(|peer| peer.id == leader).map(|peer| peer.node.as_str());
+    tracing::info!(payload = name, term = cluster.term, "New leader elected");
+}
+
+fn log_row(node: &str, change: RowChange<'_>) {
+    let by = "catalog";
+    match change {
+        RowChange::Node(_, Some(new)) => {
+            tracing::info!(node, address = %new.address, by, "Registered node");
+        }
+        RowChange::Node(..) => tracing::info!(node, by, "Deregistered node"),
+        RowChange::Service(None, Some(new)) => {
+            let (service, name) = (new.id.as_str(), new.name.as_str());
+            tracing::info!(service, name, port = new.port, node, by, "Registered service");
+            if let Some(warning) = new.name.dns_warning() {
+                tracing::warn!(service, node, "{warning}");
+            }
+        }
+        RowChange::Service(_, Some(new)) => {
+            tracing::info!(service = new.id.as_str(), node, by, "Changed service");
+        }
+        RowChange::Service(old, None) => {
+            tracing::info!(
+                service = old.map(|it| it.id.as_str()),
+                node,
+                by,
+                "Deregistered service"
+            );
+        }
+        RowChange::Check(old, Some(new)) => {
+            CheckStatusChange::from_remote(new).with_previous(old.map(|it| it.status)).log();
+        }
+        RowChange::Check(_, None) => {}
+    }
+}
+
+fn log_lost_locks(invalidated: &InvalidatedSession) {
+    let InvalidatedSession { session, locks, cause } = invalidated;
+    let name = Some(session.name.as_str()).filter(|name| !name.is_empty());
+    let node = session.node.as_str();
+    let named: Vec<String> = locks.iter().take(LOCKS_LISTED_MAX).map(ToString::to_string).collect();
+    let more = Some(locks.len().saturating_sub(named.len())).filter(|more| 0 < *more);
+    let (cause, check) = match cause {
+        InvalidationCause::Destroyed => ("destroyed", None),
+        InvalidationCause::Expired => ("TTL expired", None),
+        InvalidationCause::NodeDeregistered => ("its node is gone", None),
+        InvalidationCause::CheckFailed(check) => ("its check failed", Some(check.as_str())),
+    };
+    let keys = match session.behavior {
+        SessionBehavior::Release => "released",
+        SessionBehavior::Delete => "deleted",
+    };
+    tracing::info!(
+        session = %session.id, name, node, cause, check, locks = named.join(","), more, keys,
+        "Session ended and lost its locks"
+    );
+}
+
+fn log_repeat_summary(summary: &RepeatSummary<LogSubject>) {
+    let RepeatSummary { subject, count, span } = summary;
+    let (node, service, check) = match subject {
+        Some(LogSubject::Node(node)) => (Some(node), None, None),
+        Some(LogSubject::Service(node, id)) => (Some(node), Some(id.as_str()), None),
+        Some(LogSubject::Check(node, id)) => (Some(node), None, Some(id.as_str())),
+        Some(LogSubject::Locks(node)) => {
+            let (node, during) = (node.as_str(), GoDuration(*span));
+            return tracing::info!(node, changes = count, %during, "Sessions ended and lost locks");
+        }
+        None => (None, None, None),
+    };
+    let (node, during) = (node.map(NodeName::as_str), GoDuration(*span));
+    tracing::info!(
+        node, service, check, changes = count, %during, by = "catalog",
+        "Registrations change repeatedly"
+    );
+}
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
