@@ -27,8 +27,8 @@ pub(super) fn run(
     let history: AgentHistory = client.fetch_json(&request)?;
     client.warn_if_acl_filtered(output);
     timeline::note_unanswered_servers(&history.unanswered, output);
-    output.render_and_print_escaped(&history, |history| render_history(history, flags.all))?;
-    timeline::print_outages(client, span, flags, output)
+    timeline::print_outages(client, span, flags, output)?;
+    output.render_and_print_escaped(&history, |history| render_history(history, flags.all))
 }
 
 /// Parses a duration that may start with a number of days, such as `1d` or `2d12h`.

@@ -46,25 +46,56 @@ pub(super) fn print_outages(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let Ok(mut report) = client.fetch_json::<TimelineReport>(&build_request(span)) else {
-        return Ok(());
-    };
-    report.services.retain(|it| OUTAGE_SECONDS_MIN <= it.down_seconds);
-    report.services.sort_by(|one, other| other.down_seconds.total_cmp(&one.down_seconds));
-    if report.services.is_empty() && report.events.is_empty() {
+    let report: TimelineReport = client.fetch_json(&build_request(span)).unwrap_or_default();
+    if report.events.is_empty() && render_outages(&report, false).is_empty() {
         return Ok(());
     }
     output.render_and_print_escaped(&report, |report| {
-        let mut lines = render_events(report, flags.all, false);
-        let mut outages = report.services.iter().map(|it| summarize(it, span));
-        lines.extend(outages.by_ref().take(if flags.all { usize::MAX } else { OUTAGES_MAX }));
-        lines.extend(
-            (0 < outages.len()).then(|| format!("And {} more, which `-all` shows.", outages.len())),
-        );
-        lines
-            .extend(report.services.first().map(|_| "Add a service's name to see why.".to_owned()));
-        format!("\n{}", lines.join("\n"))
+        [render_outages(report, flags.all), render_events(report, flags.all, false)]
+            .concat()
+            .join("\n")
+            + "\n"
     })
+}
+
+/// Lists the outages in chronological order. Without `all`, only the longest remain, and those of
+/// the cluster take precedence.
+fn render_outages(report: &TimelineReport, all: bool) -> Vec<String> {
+    let mut outages = Vec::new();
+    for Availability { service, periods, .. } in
+        report.services.iter().filter(|it| OUTAGE_SECONDS_MIN <= it.down_seconds)
+    {
+        for (age, run) in periods.chunk_by(|one, next| one.state == next.state).rev().enumerate() {
+            let Some((first, last)) = run.first().zip(run.last()) else { continue };
+            let state = match first.state {
+                AvailabilityState::Down if last.counts.instances == 0 => "down and deregistered",
+                AvailabilityState::Down => "down",
+                AvailabilityState::Maintenance => "down for maintenance",
+                _ => continue,
+            };
+            let text = format!("{service} {} {state}", if age == 0 { "is still" } else { "was" });
+            outages.push((&first.from, run.iter().map(|it| it.seconds).sum::<f64>(), text));
+        }
+    }
+    outages.sort_by(|one, other| one.1.total_cmp(&other.1));
+    let hint = outages.first().map(|_| "Add a service's name to see why.".to_owned());
+    outages.extend(report.gaps.iter().map(|gap| {
+        let text =
+            if gap.is_leaderless { "the cluster had no leader" } else { "no server has data" };
+        (&gap.from, gap.seconds, text.to_owned())
+    }));
+    let omitted = if all { 0 } else { outages.len().saturating_sub(OUTAGES_MAX) };
+    let rows = outages.into_iter().skip(omitted).map(|(from, seconds, text)| {
+        vec![
+            from.get(5..19).unwrap_or(from).replace('T', " "),
+            format!("for {}", format_seconds(seconds)),
+            text,
+        ]
+    });
+    let mut rows: Vec<_> = rows.collect();
+    rows.sort();
+    let more = (0 < omitted).then(|| format!("And {omitted} more, which `-all` shows."));
+    [rows.first().map(|_| render_rows(&rows)), more, hint].into_iter().flatten().collect()
 }
 
 pub(super) fn dismiss(
@@ -153,7 +184,7 @@ fn format_seconds(seconds: f64) -> String {
     text.strip_suffix("h0m").map_or_else(|| text.clone(), |hours| format!("{hours}h"))
 }
 
-/// The list of all services omits shorter outages, such as the wait for a first check result.
+/// The list of outages omits a service that was down for less time in all.
 const OUTAGE_SECONDS_MIN: f64 = 10.0;
 
 const OUTAGES_MAX: usize = 10;
