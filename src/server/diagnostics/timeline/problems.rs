@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_api::{AgentReport, ClusterSummary};
+use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::consumers::{
@@ -19,6 +20,7 @@ use lictor_base::supervise::block_in_place;
 use lictor_base::util::lock::lock;
 use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::Authorizer;
+use lictor_state::catalog::View;
 use tokio::time::timeout;
 
 use crate::api_backend::RunningAgentHandle;
@@ -42,7 +44,7 @@ impl TimelineRecorder {
                 if let Some(problems) = problems {
                     state.record_problems(problems, now);
                 }
-                find_vanished_names(&state.store, lookups, &handle.identity.node, now)
+                find_vanished_names(&state.store, &view, lookups, &handle.identity.node, now)
             });
             let mut vanished = vanished.await;
             if !vanished.is_empty() {
@@ -139,6 +141,7 @@ fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
 
 fn find_vanished_names(
     store: &TimelineStore,
+    view: &View,
     lookups: Vec<ConsumerRecord>,
     server: &NodeName,
     now: Now,
@@ -151,7 +154,12 @@ fn find_vanished_names(
             LookupProtocol::Dns => DNS_GRACE,
             LookupProtocol::Http => HTTP_GRACE,
         };
-        if age < LOOKUP_AGE_MAX && (age + grace..ABSENCE_MAX).contains(&absence) {
+        let targets = [
+            removal.node.clone().map(MaintenanceTarget::Node),
+            Some(MaintenanceTarget::Service(name.name.clone())),
+        ];
+        let is_planned = targets.iter().flatten().any(|it| view.maintenance(it).is_some());
+        if !is_planned && age < LOOKUP_AGE_MAX && (age + grace..ABSENCE_MAX).contains(&absence) {
             names.entry(name.name).or_insert((removal, BTreeSet::new())).1.insert(
                 match consumer.origin {
                     ConsumerOrigin::Node(node) => node.to_string(),
