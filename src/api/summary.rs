@@ -1,7 +1,7 @@
 //! Collects what a server knows about the cluster's problems besides the status of checks. The
 //! overview, and through it `lictor status` and the web UI, and the metrics all use the result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +40,7 @@ pub struct ClusterSummary {
     pub(crate) full_disks: Vec<String>,
     /// What may have problems that this summary lacks, each with the reason.
     pub(crate) unchecked: Vec<String>,
+    pub(crate) notices: Vec<String>,
 }
 
 impl ClusterSummary {
@@ -67,7 +68,11 @@ impl ClusterSummary {
             summary.unchecked.push("the servers' health without operator:read".to_owned());
         }
         summary.add_reports(&reports, acl);
-        summary.facts.others.extend(find_flapping_checks(backend, view, acl));
+        let (mut changes, now) = (Vec::from(backend.own_change_history().entries), backend.now());
+        changes.retain(|it| now.since(it.time) <= DEPARTURE_PERIOD && acl.can_read_node(&it.node));
+        summary.notices.extend(describe_departed_machines(&changes, view));
+        changes.retain(|it| now.since(it.time) <= FLAP_PERIOD);
+        summary.facts.others.extend(find_flapping_checks(changes, view, acl));
         let networks = backend.dns_settings().external_check_networks;
         summary.facts.others.extend(describe_checks_not_run(view, &networks, acl));
         for Member { name, status, .. } in &backend.members() {
@@ -124,12 +129,12 @@ impl ClusterSummary {
     }
 
     fn add_reports(&mut self, reports: &[AgentReport], acl: &Authorizer) {
-        let mut older = Vec::new();
+        let mut older = BTreeSet::new();
         for AgentReport { node, report, is_complete } in reports {
             if (*is_complete && report.problems.is_empty()) || !acl.can_read_node(node) {
                 continue;
             }
-            older.extend((!is_complete).then(|| node.as_str()));
+            older.extend((!is_complete).then_some(node));
             let mut visible = (report.problems.iter())
                 .filter(|it| it.lost_instance.is_none() && can_read_service_of(it, acl))
                 .peekable();
@@ -150,11 +155,8 @@ impl ClusterSummary {
                 ));
             }
         }
-        if !older.is_empty() {
-            let omitted = older.split_off(older.len().min(OLDER_AGENTS_LISTED_MAX)).len();
-            let more = if omitted == 0 { String::new() } else { format!(" and {omitted} more") };
-            self.unchecked.push(format!("agents of an older version ({}{more})", older.join(", ")));
-        }
+        self.unchecked
+            .extend(list_names(older).map(|it| format!("agents of an older version ({it})")));
     }
 }
 
@@ -221,15 +223,30 @@ pub fn can_read_service_of(problem: &AgentProblem, acl: &Authorizer) -> bool {
     name.is_none_or(|name| acl.can_read_service(&name))
 }
 
-/// Returns a problem for each registered check that has flapped within the last hour.
-fn find_flapping_checks(backend: &dyn AgentBackend, view: &View, acl: &Authorizer) -> Vec<Problem> {
-    let now = backend.now();
+/// An agent that leaves removes its node, so nothing else shows that it has not returned.
+fn describe_departed_machines(changes: &[HistoryEntry], view: &View) -> Option<String> {
+    let left =
+        changes.iter().filter(|it| it.state == MemberStatus::Left.as_str()).map(|it| &it.node);
+    let missing =
+        left.filter(|it| view.pki().machine(it).is_some() && view.node(it.folded()).is_none());
+    Some(format!(
+        "Enrolled machines whose agent left in the last day: {}",
+        list_names(missing.collect())?
+    ))
+}
+
+fn list_names(names: BTreeSet<&NodeName>) -> Option<String> {
+    let omitted = names.len().saturating_sub(NAMES_LISTED_MAX);
+    let more = if omitted == 0 { String::new() } else { format!(" and {omitted} more") };
+    let listed: Vec<_> = names.into_iter().take(NAMES_LISTED_MAX).map(NodeName::as_str).collect();
+    (!listed.is_empty()).then(|| listed.join(", ") + &more)
+}
+
+/// Returns a problem for each registered check that flaps.
+fn find_flapping_checks(changes: Vec<HistoryEntry>, view: &View, acl: &Authorizer) -> Vec<Problem> {
     let mut by_check: BTreeMap<_, Vec<HistoryEntry>> = BTreeMap::new();
-    for entry in backend.own_change_history().entries {
-        if entry.kind == HistoryKind::Check
-            && entry.id != SERF_HEALTH
-            && now.since(entry.time) <= FLAP_PERIOD
-        {
+    for entry in changes {
+        if entry.kind == HistoryKind::Check && entry.id != SERF_HEALTH {
             by_check.entry((entry.node.clone(), entry.id.clone())).or_default().push(entry);
         }
     }
@@ -237,9 +254,7 @@ fn find_flapping_checks(backend: &dyn AgentBackend, view: &View, acl: &Authorize
         let line = summarize_history(entries).into_iter().find(|line| line.flaps)?;
         let HistoryEntry { node, service, id, .. } = entries.last()?;
         view.node(node.folded())?.checks.get(&CheckId::new(id).ok()?)?;
-        let is_visible =
-            acl.can_read_node(node) && service.as_ref().is_none_or(|it| acl.can_read_service(it));
-        is_visible.then(|| Problem {
+        service.as_ref().is_none_or(|it| acl.can_read_service(it)).then(|| Problem {
             kind: ProblemKind::Flapping,
             service: service.as_ref().map(ToString::to_string).unwrap_or_default(),
             check: id.clone(),
@@ -251,4 +266,6 @@ fn find_flapping_checks(backend: &dyn AgentBackend, view: &View, acl: &Authorize
 
 const FLAP_PERIOD: Duration = Duration::from_secs(3_600);
 
-const OLDER_AGENTS_LISTED_MAX: usize = 3;
+const DEPARTURE_PERIOD: Duration = Duration::from_secs(24 * 3_600);
+
+const NAMES_LISTED_MAX: usize = 3;

@@ -52,6 +52,7 @@ use crate::telemetry::gauges::collect_metrics;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::monitor::LogMonitors;
 use crate::telemetry::statistics::{AgentStats, StatsCollector, StatsSection};
+use crate::watches::FailedWatches;
 
 /// A request to the agent's main loop, such as a reload or a shutdown.
 pub(crate) enum MainLoopRequest {
@@ -83,6 +84,7 @@ pub(crate) struct RunningAgentHandle {
     /// The current configuration as JSON.
     pub(crate) config: Arc<ArcSwap<Value>>,
     pub(crate) config_notices: Arc<ArcSwap<StatsSection>>,
+    pub(crate) failed_watches: Arc<FailedWatches>,
     pub(crate) metrics: MetricsRecorder,
     pub(crate) reader: ViewReader,
     pub(crate) proposer: Arc<dyn Proposer>,

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -20,6 +20,7 @@ use lictor_base::model::report::problem_watch::{
 };
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::TaskGroup;
+use lictor_base::util::lock::lock;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -36,11 +37,35 @@ pub(crate) struct WatchSet {
 struct WatchRunner {
     api: Arc<dyn HttpService>,
     handlers: WatchHandlerRunner,
+    failed: Arc<FailedWatches>,
+}
+
+/// The names of the watches whose handler failed in its last run. A watch owns its entry.
+#[derive(Default)]
+pub(crate) struct FailedWatches(Mutex<Vec<Weak<str>>>);
+
+impl FailedWatches {
+    pub(crate) fn notice(&self) -> Option<String> {
+        let names = lock(&self.0).iter().filter_map(Weak::upgrade).collect::<Vec<_>>().join(", ");
+        (!names.is_empty())
+            .then(|| format!("The last run of a watch handler failed; see the log: {names}"))
+    }
+
+    fn insert(&self, name: &str) -> Arc<str> {
+        let (mut all, name) = (lock(&self.0), Arc::from(name));
+        all.retain(|it| 0 < it.strong_count());
+        all.push(Arc::downgrade(&name));
+        name
+    }
 }
 
 impl WatchSet {
-    pub(crate) fn start(api: Arc<dyn HttpService>, definitions: &[WatchDefinition]) -> Self {
-        let runner = Arc::new(WatchRunner { api, handlers: WatchHandlerRunner::default() });
+    pub(crate) fn start(
+        api: Arc<dyn HttpService>,
+        definitions: &[WatchDefinition],
+        failed: Arc<FailedWatches>,
+    ) -> Self {
+        let runner = Arc::new(WatchRunner { api, handlers: WatchHandlerRunner::default(), failed });
         let mut watches = Self { runner, running: Vec::new(), tasks: JoinSet::new() };
         watches.apply_watch_definitions(definitions);
         watches
@@ -76,7 +101,7 @@ impl WatchRunner {
     /// itself have requested the reload that removed the watch.
     async fn run(self: Arc<Self>, watch: WatchDefinition, stop: CancellationToken) {
         let (mut progress, mut is_failing) = (WatchProgress::default(), false);
-        let mut is_denied = false;
+        let (mut is_denied, mut _failure) = (false, None);
         while let Some(answer) =
             stop.run_until_cancelled(self.fetch_next(&watch, &progress, &mut is_denied)).await
         {
@@ -86,7 +111,8 @@ impl WatchRunner {
                     if let Some(update) =
                         progress.advance_and_extract_changes(&watch.query, index, value)
                     {
-                        self.run_handler(&watch, index, &format!("{update}\n")).await;
+                        let is_ok = self.run_handler(&watch, index, &format!("{update}\n")).await;
+                        _failure = (!is_ok).then(|| self.failed.insert(&watch.name));
                     }
                 }
                 Err(error) => {
@@ -155,7 +181,7 @@ impl WatchRunner {
         }
     }
 
-    async fn run_handler(&self, definition: &WatchDefinition, index: u64, body: &str) {
+    async fn run_handler(&self, definition: &WatchDefinition, index: u64, body: &str) -> bool {
         let (mut running, watch) =
             (pin!(self.handlers.run(definition, index, body)), &definition.name);
         let result = match timeout(SLOW_HANDLER_THRESHOLD, &mut running).await {
@@ -166,13 +192,14 @@ impl WatchRunner {
                 running.await
             }
         };
-        match result {
+        match &result {
             // Log the handler's output only at `trace` level. Handlers often print the values that
             // they receive, which may be secret, and `lictor debug` archives everything logged at
             // `debug` level.
             Ok(output) => tracing::trace!(watch, output, "watch handler output"),
             Err(error) => tracing::error!(watch, error, "Failed to run watch handler"),
         }
+        result.is_ok()
     }
 }
 

@@ -41,6 +41,8 @@ pub(crate) struct OverviewJson<'a> {
     /// The first services whose instances all pass.
     passing_services: Vec<PassingServiceJson<'a>>,
     unchecked: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    notices: Vec<String>,
     #[serde(skip)]
     failing_nodes: Vec<FailingCheck<'a>>,
     #[serde(skip)]
@@ -199,6 +201,7 @@ impl<'a> OverviewJson<'a> {
             self.problems.truncate(URGENT_MAX);
         }
         (self.full_disks, self.unchecked) = (summary.full_disks.clone(), summary.unchecked.clone());
+        self.notices.clone_from(&summary.notices);
         self.last_failure = self.urgent.iter().filter_map(|it| it.since.as_ref()).max().cloned();
         self.urgent.sort_by_key(|failure| failure.rank);
         self.urgent.truncate(URGENT_MAX);

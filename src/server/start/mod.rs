@@ -146,7 +146,7 @@ async fn start_components(
     host.attach(&handle, &backend, group);
     wait_until_ready(&config, &agent, &catalog, &identity.node, &cluster.lan_pool).await;
     Ok(RunningAgent {
-        watches: WatchSet::start(api, &config.watches),
+        watches: WatchSet::start(api, &config.watches, Arc::clone(&handle.failed_watches)),
         sources,
         outline,
         config,
@@ -204,6 +204,7 @@ fn build_agent_handle(
         datacenters: catalog.datacenters.clone(),
         config: Arc::new(ArcSwap::from_pointee(debug_config::to_json(config, identity))),
         config_notices: Arc::default(),
+        failed_watches: Arc::default(),
         metrics,
         reader: catalog.reader.clone(),
         proposer: Arc::clone(&catalog.proposer),

@@ -75,6 +75,7 @@ impl StatsCollector<'_> {
         let unnumbered = [
             (DUPLICATE_CLUSTER_NOTICE, self.handle.duplicate_guard.warning()),
             ("prefetch", prefetch),
+            ("failed_watches", self.handle.failed_watches.notice()),
             ("failing_recursors", dns.responder.recursor_notice()),
             ("serf_lan_udp", blocked_udp(members)),
             ("serf_wan_udp", wan_members.as_ref().and_then(blocked_udp)),

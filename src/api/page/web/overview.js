@@ -47,6 +47,7 @@ export function overview() {
             `${count(omitted, 'less urgent problem is', 'less urgent problems are')} not shown.`,
           ),
       ),
+      noticeCard('Cluster', found.Notices ?? []),
       agentNotices(self, problems),
       cluster.reason && h('p', { class: 'quiet' }, 'The server status is unknown. ', cluster.reason),
     );
@@ -139,11 +140,12 @@ function nodesTile({ NodeStates: states, Nodes }) {
 function agentNotices(self, problems) {
   const isListed = text => problems.some(({ Output }) => Output && text.startsWith(Output));
   const notices = Object.values(self?.Stats?.notices ?? {}).filter(text => !isListed(text));
-  const messages = [...notices, ...(self?.DebugConfig.Warnings ?? [])];
+  return noticeCard(`Agent ${self?.Config.NodeName}`, [...notices, ...(self?.DebugConfig.Warnings ?? [])]);
+}
+
+function noticeCard(caption, messages) {
   const item = text => h('li', { class: 'warning' }, h('div', {}, badge('warning', 'notice')), p(prose(text)));
-  return (
-    messages.length > 0 && card(`Agent ${self.Config.NodeName}`, h('ul', { class: 'problems' }, messages.map(item)))
-  );
+  return messages.length > 0 && card(caption, h('ul', { class: 'problems' }, messages.map(item)));
 }
 
 const OLDER_SERVER = 'the agents, because the server runs an older version';

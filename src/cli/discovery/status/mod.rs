@@ -131,12 +131,13 @@ fn print_cluster(
     output: &mut Output,
 ) -> Result<CheckResult, CliError> {
     let (mut summary, details) = client.block_on(fetch_cluster(client, agent, flags))?;
+    let mut notices = summary.notices.clone();
     summary.add_notices(agent);
     client.warn_if_acl_filtered(output);
     let result = CheckResult::from_summary(&summary);
     match details {
         Some(report) if flags.format == OutputFormat::Json => {
-            let notices = agent.notices().map(|(_, notice)| notice.clone()).collect();
+            notices.extend(agent.notices().map(|(_, notice)| notice.clone()));
             let StatusSummary { problems, unchecked, .. } = summary;
             output.print_json(&serde_json::json!(StatusReport {
                 notices,

@@ -28,7 +28,7 @@ pub(super) struct StatusSummary {
     pub(super) problems: Vec<Problem>,
     pub(super) problem_count: usize,
     pub(super) unchecked: Vec<String>,
-    /// The queried agent's notices that are not among the problems.
+    /// The server's notices, and those of the queried agent that are not among the problems.
     #[serde(default)]
     pub(super) notices: Vec<String>,
     #[serde(default)]
@@ -113,7 +113,8 @@ impl StatusSummary {
 }
 
 /// The notices about conditions that leave answers correct.
-const HARMLESS_NOTICES: [&str; 6] = [
+const HARMLESS_NOTICES: [&str; 7] = [
+    "failed_watches",
     "failing_recursors",
     "ignored_files",
     "pending_restart",
