@@ -83,13 +83,38 @@ export function nodeAction(node, checks) {
  * Returns the buttons for an instance's actions.
  * @param {Instance} instance
  */
-export function instanceAction({ Node, Service, Checks }) {
+export function instanceAction(instance) {
+  const { Node, Service, Checks } = instance;
   const isExternal = !Checks.some(check => check.CheckID === 'serfHealth');
-  const isEnabled = Checks.some(check => check.CheckID.startsWith('_service_maintenance:'));
+  const isEnabled = Checks.some(it => it.CheckID.startsWith('_service_maintenance:') && !isAutomatic(it));
   return [
+    Checks.some(it => it.Cause === 'held') && [button('Release hold', () => releaseHold(instance)), ' '],
     Service.ID !== 'consul' && maintenanceButton({ node: Node.Node, service: Service.ID }, isEnabled),
     isExternal && [' ', button('Deregister', () => deregister(Node.Node, Service.ID), 'danger')],
   ];
+}
+
+/** @type {(check: Check) => boolean} */
+const isAutomatic = ({ Cause = '' }) => ['held', 'waiting', 'returning'].includes(Cause);
+
+/** @param {Instance} instance */
+async function releaseHold({ Node, Service, Checks }) {
+  /** @type {{ Node: string, ServiceID: string, Role: string, Priority: number }[]} */
+  const all = (await tryFetchJson('catalog/failover', { name: Service.Service })).value?.[0]?.Instances ?? [];
+  const serving = all.filter(it => it.Role === 'serving');
+  const [own, others] = [`${Service.ID} on ${Node.Node}`, listNames(serving.map(it => `${it.ServiceID} on ${it.Node}`))];
+  const order = Math.sign((Service.Priority ?? 1) - serving[0]?.Priority);
+  const resolved = [`${own} instead of ${others}`, `both ${own} and ${others}`, others][order + 1] ?? own;
+  const when = Checks.some(it => it.Status === 'critical' && it.Cause !== 'held') ? 'Once its checks pass' : 'Afterwards';
+  confirmAction({
+    question: `Release the hold of ${own}?`,
+    effect: ['A standby has replaced it. ', h('b', {}, `${when}, ${Service.Service} will resolve to ${resolved}.`)],
+    label: 'Yes, release',
+    async run() {
+      await fetchJson('catalog/maintenance', { node: Node.Node, service: Service.ID }, { method: 'DELETE' });
+      return 'Hold released';
+    },
+  });
 }
 
 /**

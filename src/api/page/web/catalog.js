@@ -6,7 +6,7 @@ import { watch } from './api.js';
 /**
  * @typedef {{ isFiltered: boolean, hasLeader: boolean, isChanged: boolean }} ResponseMeta
  * @typedef {{ Region?: string, Zone?: string }} Locality
- * @typedef {{ CheckID: string, ServiceID: string, Status: string }} Check
+ * @typedef {{ CheckID: string, ServiceID: string, Status: string, Cause?: string }} Check
  * @typedef {{ Node: string, Address: string, Locality?: Locality }} CatalogNode
  * @typedef {object} Service
  * @property {string} ID

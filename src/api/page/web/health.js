@@ -11,7 +11,11 @@ const TONES = {
   degraded: 'degraded',
   flapping: 'flapping',
   warning: 'warning',
+  held: 'warning',
   maintenance: 'maintenance',
+  waiting: 'maintenance',
+  terminating: 'maintenance',
+  starting: 'maintenance',
   healthy: 'passing',
   passing: 'passing',
   alive: 'passing',
@@ -22,11 +26,12 @@ export const STATES = Object.keys(TONES);
 export const toneOf = state => TONES[state] ?? 'neutral';
 export const badge = (state, text = state) => h('b', { class: `badge icon ${toneOf(state)}` }, text);
 export const isMaintenance = checkId => /^_(node_maintenance$|service_maintenance:)/.test(checkId);
-export const stateOfCheck = check =>
-  isMaintenance(check.CheckID) || check.Output === 'Kubernetes: terminating' ? 'maintenance' : check.Status;
+export const stateOfCause = cause => ({ held_in_maintenance: 'held', returning: 'starting' })[cause] ?? cause;
+export const stateOfCheck = ({ Cause, CheckID, Status }) =>
+  stateOfCause(Cause) ?? (isMaintenance(CheckID) ? 'maintenance' : Status);
 
 /** Maintenance comes first, because checks are expected to fail during it. */
-const CHECK_STATES = ['maintenance', 'critical', 'warning', 'passing'];
+const CHECK_STATES = ['held', 'maintenance', 'waiting', 'terminating', 'starting', 'critical', 'warning', 'passing'];
 const sortChecks = checks => CHECK_STATES.flatMap(state => checks.filter(check => stateOfCheck(check) === state));
 
 export const worstOf = checks => (checks.length > 0 ? stateOfCheck(sortChecks(checks)[0]) : 'passing');

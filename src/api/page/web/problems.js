@@ -3,7 +3,7 @@
 import { dismissButton } from './actions.js';
 import { href } from './address.js';
 import { h } from './dom.js';
-import { badge, inDnsText, toneOf } from './health.js';
+import { badge, inDnsText, stateOfCause, toneOf } from './health.js';
 import { count, elapsed, link, prose } from './parts.js';
 
 /**
@@ -19,6 +19,7 @@ import { count, elapsed, link, prose } from './parts.js';
  * @property {string} [Node]
  * @property {string} [ServiceID]
  * @property {string} [Check]
+ * @property {string} [Cause]
  * @property {string} [Output]
  * @property {string} [Subject] What a problem that an agent reports affects.
  * @property {string} [NextStep]
@@ -73,7 +74,7 @@ function problemItem(problem) {
   return h(
     'li',
     { class: toneOf(state), 'data-key': JSON.stringify([Kind, Service || Node, Kind === 'flapping' && Check, Subject]) },
-    h('div', {}, badge(state, label)),
+    h('div', {}, badge(state, (Kind === 'maintenance' && stateOfCause(problem.Cause)) || label)),
     h('div', {}, h('p', { class: 'subject' }, subject), h('p', { class: 'quiet' }, detail), affectedList(problem)),
     h('div', {}, elapsed(Since), problem.VanishedFrom ? dismissButton(Service ?? '') : null),
   );

@@ -12,7 +12,6 @@ import { badge, checkList, failureOf, worstOf } from './health.js';
 import { list } from './list.js';
 import { card, chips, command, copyable, count, expander, facts, heading, hostAndPort, link } from './parts.js';
 import { localityOf, main, p, pairs, prose, title } from './parts.js';
-import { historyLoader, timeline } from './timeline.js';
 
 /**
  * @import { Instance } from './catalog.js'
@@ -35,7 +34,7 @@ export function service(name, chosen) {
   const parent = h('a', { href: href('services') }, 'Services');
   title(name);
   command('dig -explain', dnsName, 'SRV');
-  const [top, dns, history] = [h('div', {}, heading(name, { parent })), h('div', {}), h('div', { 'data-polled': '' })];
+  const [top, dns] = [h('div', {}, heading(name, { parent })), h('div', {})];
   /** @param {Row} row */
   const isChosen = row => keyOf(row) === JSON.stringify(chosen);
   main.append(top);
@@ -60,19 +59,8 @@ export function service(name, chosen) {
   const consumers = h('div', { 'data-polled': '' });
   const availability = h('div', { class: 'availability', 'data-polled': '', 'data-volatile': '' });
   const refreshAvailability = availabilityCard(availability, name);
-  main.append(availability, dns, consumers, history);
-  let nodes = new Set();
-  const refreshHistory = historyLoader(({ Changes }) => {
-    // Changes of a node affect its instances too.
-    const changes = Changes.filter(({ Service, Node, State }) =>
-      Service ? Service.toLowerCase() === name.toLowerCase() : nodes.has(Node) && NODE_EVENTS.test(State),
-    );
-    // A restart erases these changes, so an empty list could contradict the availability timeline.
-    show(history, changes.length > 0 && card('Recent changes', timeline(changes)));
-  });
+  main.append(availability, dns, consumers);
   watchService(name, async (instances, meta) => {
-    nodes = new Set(instances.map(instance => instance.Node.Node));
-    refreshHistory(meta);
     if (meta.isChanged) refreshAvailability();
     let { rows, lookups } = await explain(instances, dnsName);
     // A client agent may learn of a change a moment after this page does.
@@ -83,16 +71,17 @@ export function service(name, chosen) {
     const { crashes, caveats, isUncertain, starting } = await fetchRemarks(name);
     const vanished = rows.length === 0 && (await fetchVanished(name));
     const losses = vanished ? [p([badge('critical', 'vanished'), ' ', prose(vanished.Output ?? '')])] : crashes;
-    const started = rows.filter(row => isInDns(row) || !starting.has(keyOf(row)));
-    title(name, started.filter(row => ['critical', 'warning'].includes(worstOf(row.Checks))).length);
+    for (const row of rows.filter(it => starting.has(keyOf(it)))) {
+      row.Checks = row.Checks.map(it => (it.Status === 'critical' ? { ...it, Cause: 'starting' } : it));
+    }
+    title(name, rows.filter(row => ['critical', 'warning', 'held'].includes(worstOf(row.Checks))).length);
     const actions = [
       dashboardLink(name, rows),
       h('a', { class: 'button', href: `${href('dig')}?name=${encode(dnsName)}&type=SRV` }, 'Explain DNS'),
       await serviceAction(name, instances),
       vanished && dismissButton(name),
     ];
-    const marks =
-      losses.length > 0 ? badge(rows.some(isInDns) ? 'degraded' : 'down') : stateBadges(started, isUncertain);
+    const marks = losses.length > 0 ? badge(rows.some(isInDns) ? 'degraded' : 'down') : stateBadges(rows, isUncertain);
     show(top, heading(name, { parent, marks, summary: summary(rows, lookups.SRV), actions }), losses, caveats);
     show(dns, rows.length > 0 && h('div', { class: 'columns' }, namesCard(name, rows), answerCard(lookups)));
     await fill(rows, meta);
@@ -185,15 +174,17 @@ function summary(rows, { value, reason }) {
 /** @param {Row[]} rows */
 function stateBadges(rows, isUncertain = false) {
   if (rows.length === 0) return null;
-  const active = rows.filter(row => worstOf(row.Checks) !== 'maintenance');
+  const states = rows.map(row => worstOf(row.Checks));
+  const active = rows.filter((_, at) => ['critical', 'warning', 'passing'].includes(states[at]));
   const critical = active.filter(row => worstOf(row.Checks) === 'critical');
   /** @param {Row} row */
   const isAvailable = row => (row.dns ? isInDns(row) : !critical.includes(row));
   if (critical.some(isInDns)) return [badge('degraded'), badge('warning', 'failing open')];
   if (active.length > 0 && !active.some(isAvailable)) return badge('down');
+  if (states.every(it => ['held', 'waiting'].includes(it))) return badge('down');
   if (!active.every(isAvailable)) return badge('degraded');
-  if (isUncertain || active.some(row => worstOf(row.Checks) === 'warning')) return badge('warning');
-  return badge(active.length < rows.length ? 'maintenance' : 'healthy');
+  if (isUncertain || states.includes('warning') || states.includes('held')) return badge('warning');
+  return badge(states.find(it => it !== 'passing') ?? 'healthy');
 }
 
 /** @param {Row} row */
@@ -297,6 +288,5 @@ function dashboardLink(name, instances) {
 }
 
 const DOMAIN = `${isRemote ? `${datacenter}.` : ''}${agent.domain}`;
-const NODE_EVENTS = /failed|alive|left|maintenance|critical|warning|passing/;
 const NAMES_MAX = 8;
 const RECORDS_MAX = 8;
