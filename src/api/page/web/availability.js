@@ -109,9 +109,12 @@ function pollHistory(params, render) {
  * Renders the legend and the plot, which is a slider over the events.
  * @type {(report: Report, index: number, select: (index: number) => void) => unknown}
  */
-function chart({ From, Until, Services: [service], Events }, index, select) {
-  const [start, spanMs] = [Date.parse(From), Date.parse(Until) - Date.parse(From)];
-  const positions = Events.map(it => (WIDTH * (Date.parse(it.Time) - start)) / spanMs);
+function chart({ Until, Services: [{ Service, Periods }], Events }, index, select) {
+  // The plot begins with the first record.
+  const service = { Service, Periods: Periods.slice(Math.max(0, Periods.findIndex(it => it.State !== 'unknown'))) };
+  const spanMs = 1000 * secondsOf(service.Periods) || 1;
+  const start = Date.parse(Until) - spanMs;
+  const positions = Events.map(it => Math.max(0, (WIDTH * (Date.parse(it.Time) - start)) / spanMs));
   /** @param {PointerEvent & { currentTarget: Element }} event */
   const selectNearest = ({ clientX, currentTarget }) => {
     const { left, width } = currentTarget.getBoundingClientRect();

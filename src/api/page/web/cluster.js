@@ -52,7 +52,7 @@ export function toleranceTile(state) {
   if (!state) return tile(p(h('strong', {}, '–')), h('small', {}, 'Status unknown'));
   const leader = state.Servers[state.Leader];
   return tile(
-    p(h('strong', {}, state.FailureTolerance || 0), ' may fail'),
+    p(h('strong', {}, state.FailureTolerance || 0), state.FailureTolerance === 1 ? ' failure tolerated' : ' failures tolerated'),
     bar(serverCounts(state)),
     h(
       'small',

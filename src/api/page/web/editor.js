@@ -37,6 +37,9 @@ export function editor(keyOf, entry, done) {
   const warn = (text, more) => show(message, h('p', { role: 'alert' }, text), more);
   const untouched = field.value;
   window.onbeforeunload = event => void (field.value !== untouched && event.preventDefault());
+  const remark = h('div', { role: 'status' });
+  const checkJson = () => show(remark, !isJson(field.value) && p('This is no longer valid JSON. You can still save it.'));
+  if (isJson(text)) field.addEventListener('input', checkJson);
   const end = isSaved => {
     window.onbeforeunload = null;
     done(isSaved);
@@ -56,8 +59,18 @@ export function editor(keyOf, entry, done) {
   return form(
     submit,
     field,
+    remark,
     message,
     h('button', { class: 'primary' }, 'Save'),
     button('Cancel', () => end(false)),
   );
+}
+
+function isJson(text) {
+  try {
+    JSON.parse(text.trim());
+    return true;
+  } catch {
+    return false;
+  }
 }
