@@ -100,7 +100,8 @@ async fn deregister(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     json_response_without_index(&call, &true)
 }
 
-/// Returns the node of the path, unless it has an owner that would undo the change.
+/// Returns the node that the path names. Fails if an agent or Kubernetes manages that node, because
+/// it would undo the change.
 async fn load_node(api: &Api, call: &ApiCall) -> Result<(NodeName, Option<NodeEntry>), ApiError> {
     call.require_local_datacenter(&api.options)?;
     let node = NodeName::new(&call.required_path_suffix("Missing node name")?);

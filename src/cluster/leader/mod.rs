@@ -37,8 +37,8 @@ use lictor_base::model::name::Datacenter;
 pub use self::acl::{plan_expired_token_deletion, plan_initial_management_token};
 pub use self::autopilot::plan_initial_autopilot_config;
 pub use self::liveness::{
-    Departure, LivenessJudge, LivenessPlan, LivenessTimeouts, NodeSources, ObservedNode, Verdict,
-    Verdicts,
+    Departure, LivenessJudge, LivenessPlan, LivenessTimeouts, NodeLiveness, NodeSources,
+    ObservedNode, Verdicts,
 };
 pub use self::machines::admitted_members;
 pub use self::reconcile::{

@@ -182,7 +182,7 @@ impl DnsOverlay {
         }
         let command = Command::Register(Box::new(registration.clone()));
         let allows = |principal: Principal| {
-            // `down_policy` may allow a token that is not cached, but the servers may not.
+            // Require a cached token: `down_policy` may accept an unknown one that the servers would refuse.
             self.tokens.fetch_token(&principal).is_none()
                 && WriteAuthorizer::resolve(&*self.tokens, &principal).is_ok_and(|writer| {
                     writer.without_missing_rule_log().authorize(view, &command).is_ok()

@@ -16,7 +16,7 @@ use crate::leader::{LeaderTask, LeaderTerm};
 pub(super) struct Deadlines;
 
 impl LeaderTask for Deadlines {
-    const NAME: &'static str = "end of maintenance";
+    const NAME: &'static str = "maintenance and failover deadlines";
 
     async fn run(&self, term: &LeaderTerm) {
         let mut changed = term.reader.register_waiter(vec![Topic::Maintenance, Topic::Restore]);

@@ -15,7 +15,7 @@ use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_cluster::leader::{
-    LivenessJudge, LivenessPlan, LivenessTimeouts, NodeSources, Verdict, Verdicts,
+    LivenessJudge, LivenessPlan, LivenessTimeouts, NodeLiveness, NodeSources, Verdicts,
 };
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_state::catalog::reply::Topic;
@@ -132,13 +132,13 @@ impl LivenessMonitor {
         self.read_valid_verdicts(Verdicts::clone).unwrap_or_default()
     }
 
-    pub(crate) fn verdict(&self, node: &NodeName) -> Option<Verdict> {
+    pub(crate) fn verdict(&self, node: &NodeName) -> Option<NodeLiveness> {
         self.read_valid_verdicts(|it| it.get(node).copied())?
     }
 
     /// Returns whether some agent is alive only over RPC.
     pub(crate) fn is_gossip_blocked(&self) -> bool {
-        self.read_valid_verdicts(|it| it.values().any(|it| *it == Verdict::AliveOverRpc))
+        self.read_valid_verdicts(|it| it.values().any(|it| *it == NodeLiveness::AliveOverRpc))
             == Some(true)
     }
 

@@ -11,8 +11,8 @@ mod deadlines;
 mod duties;
 mod external_checks;
 mod problems;
+mod server_duties;
 mod sessions;
-mod upkeep;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,14 +69,14 @@ pub(crate) fn spawn_tasks(
     tasks: &mut TaskGroup<'_>,
 ) {
     let ClusterContext { config, catalog, .. } = context;
-    let upkeep = upkeep::Upkeep {
+    let duties = server_duties::ServerDuties {
         raft: raft.clone(),
         reader: catalog.reader.clone(),
         members: cluster.lan_pool.clone(),
         data_dir: config.data_dir.clone(),
         external: Arc::clone(&cluster.external),
     };
-    tasks.spawn("upkeep", || upkeep.run());
+    tasks.spawn("duties of every server", || duties.run());
     // Each term gets a copy with its own number.
     let term = &LeaderTerm { number: 0, raft: raft.clone(), reader: catalog.reader.clone() };
     spawn(tasks, term, Arc::new(autopilot::AutopilotRunner::new(context, &cluster.lan_pool)));

@@ -55,7 +55,7 @@ pub struct LivenessTimeouts {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum NodeLiveness {
     /// The agent answers pings.
     Alive,
     /// The agent calls a server, but does not answer pings.
@@ -65,7 +65,7 @@ pub enum Verdict {
     FailedTogether,
 }
 
-pub type Verdicts = BTreeMap<NodeName, Verdict>;
+pub type Verdicts = BTreeMap<NodeName, NodeLiveness>;
 
 /// The result of [`LivenessJudge::poll`].
 #[derive(Debug, Default)]
@@ -244,11 +244,11 @@ impl LivenessJudge {
         plan.is_holding_back = is_in_grace && failure + CLOSED_PORT_EXTRA_TIME <= silence;
         for (name, inquiry) in &mut self.inquiries {
             let Some(verdict) = inquiry.decide(now, failure, self.may_miss_calls) else { continue };
-            if verdict == Verdict::Failed && is_in_grace && inquiry.node.is_passing_client() {
+            if verdict == NodeLiveness::Failed && is_in_grace && inquiry.node.is_passing_client() {
                 continue;
             }
             plan.verdicts.insert(name.clone(), verdict);
-            if verdict == Verdict::AliveOverRpc && inquiry.is_gossip_port_blocked(now) {
+            if verdict == NodeLiveness::AliveOverRpc && inquiry.is_gossip_port_blocked(now) {
                 plan.blocked.extend(inquiry.node.gossip_address.map(|it| (name.clone(), it)));
             }
         }
@@ -293,7 +293,12 @@ impl Inquiry {
         }
     }
 
-    fn decide(&mut self, now: Now, timeout: Duration, may_miss_calls: bool) -> Option<Verdict> {
+    fn decide(
+        &mut self,
+        now: Now,
+        timeout: Duration,
+        may_miss_calls: bool,
+    ) -> Option<NodeLiveness> {
         let is_recent = |time: Option<Now>| time.is_some_and(|time| now.since(time) < timeout);
         let is_leader = self.node.role == NodeRole::Leader;
         let (has_answered, has_called) =
@@ -304,7 +309,8 @@ impl Inquiry {
             return None;
         }
         if has_answered || has_called {
-            let verdict = if has_answered { Verdict::Alive } else { Verdict::AliveOverRpc };
+            let verdict =
+                if has_answered { NodeLiveness::Alive } else { NodeLiveness::AliveOverRpc };
             let has_synced = self.connected_since.is_some_and(|it| RESYNC_TIME <= now.since(it));
             // A call may also come from a new agent at that address, which gossip will soon report.
             let must_wait = self.node.has_old_results || (self.is_settled() && !has_answered);
@@ -326,7 +332,7 @@ impl Inquiry {
         };
         let silent_for = now.since(self.last_sign_of_life().unwrap_or_default().max(self.since));
         (self.node.is_accused() && time_min.max(timeout + extra_time) <= silent_for)
-            .then_some(Verdict::Failed)
+            .then_some(NodeLiveness::Failed)
     }
 
     fn last_sign_of_life(&self) -> Option<Now> {

@@ -10,7 +10,7 @@ use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::FailoverAction;
 
-use super::{Inquiry, LivenessPlan, NodeRole, Verdict};
+use super::{Inquiry, LivenessPlan, NodeLiveness, NodeRole};
 
 /// A service whose primary's agent has left on a signal.
 #[derive(Clone, Debug)]
@@ -37,10 +37,10 @@ impl TakeoverTimers {
         inquiries: &Inquiries,
         plan: &mut LivenessPlan,
     ) {
-        self.lost.retain(|name, _| plan.verdicts.get(name) == Some(&Verdict::Failed));
+        self.lost.retain(|name, _| plan.verdicts.get(name) == Some(&NodeLiveness::Failed));
         let mut delayed = BTreeMap::new();
         for (name, Inquiry { node, .. }) in inquiries {
-            if node.has_primary && plan.verdicts.get(name) == Some(&Verdict::Failed) {
+            if node.has_primary && plan.verdicts.get(name) == Some(&NodeLiveness::Failed) {
                 let due = *self.lost.entry(name.clone()).or_insert(now);
                 let silent = find_silent(&node.standbys, inquiries, due, now);
                 if !silent.is_empty() {
@@ -55,7 +55,8 @@ impl TakeoverTimers {
         {
             delayed.remove(name);
         }
-        plan.verdicts.extend(delayed.into_keys().map(|it| (it.clone(), Verdict::FailedTogether)));
+        plan.verdicts
+            .extend(delayed.into_keys().map(|it| (it.clone(), NodeLiveness::FailedTogether)));
     }
 
     /// Returns the takeovers that are due. `is_isolated` means that no client agent responds.

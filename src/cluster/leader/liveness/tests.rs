@@ -75,7 +75,7 @@ impl Site {
             for TestAgent { node, .. } in &mut self.agents {
                 if let Some(verdict) = self.plan.verdicts.get(&node.name) {
                     node.is_marked_failed =
-                        matches!(verdict, Verdict::Failed | Verdict::FailedTogether);
+                        matches!(verdict, NodeLiveness::Failed | NodeLiveness::FailedTogether);
                 }
             }
         }
@@ -153,7 +153,7 @@ fn mutual_standbys_fail_together() {
         site.run(5_000);
     }
     assert_eq!([site.run(9_000), site.run(2_000)], [0, 2]);
-    assert!(site.plan.verdicts.values().all(|it| *it == Verdict::FailedTogether));
+    assert!(site.plan.verdicts.values().all(|it| *it == NodeLiveness::FailedTogether));
 }
 
 #[test]

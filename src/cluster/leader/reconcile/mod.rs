@@ -24,7 +24,7 @@ pub use crate::leader::reconcile::copies::plan_marking_imports_stale;
 pub use crate::leader::reconcile::orphans::{
     find_absent_agents, plan_absent_agent_health, plan_orphaned_node_removal,
 };
-use crate::leader::{Verdict, Verdicts, admitted_members, is_in_datacenter};
+use crate::leader::{NodeLiveness, Verdicts, admitted_members, is_in_datacenter};
 
 /// Returns the commands that bring the catalog in line with the gossip members. They must be
 /// proposed in order. A node fails, or recovers, only with a verdict.
@@ -41,8 +41,10 @@ pub fn reconcile(
         let entry = view.node(member.name.folded()).map(AsRef::as_ref);
         let is_marked_failed = entry.is_some_and(NodeEntry::is_marked_failed);
         match (member.status, verdicts.get(&member.name)) {
-            (MemberStatus::Alive, None | Some(Verdict::Failed | Verdict::FailedTogether))
-                if is_marked_failed => {}
+            (
+                MemberStatus::Alive,
+                None | Some(NodeLiveness::Failed | NodeLiveness::FailedTogether),
+            ) if is_marked_failed => {}
             (MemberStatus::Alive, _) => reconcile_alive_member(member, entry, &mut commands),
             (MemberStatus::Failed, Some(verdict)) => {
                 commands.extend(entry.and_then(|entry| plan_serf_health(entry, *verdict)));
@@ -59,9 +61,9 @@ pub fn reconcile(
 }
 
 fn plan_joint_failure(view: &View, verdicts: &Verdicts) -> Option<Command> {
-    let failed = verdicts.iter().filter(|(_, verdict)| **verdict == Verdict::FailedTogether);
+    let failed = verdicts.iter().filter(|(_, verdict)| **verdict == NodeLiveness::FailedTogether);
     let failures = failed.filter_map(|(name, _)| {
-        match plan_serf_health(view.node(name.folded())?, Verdict::Failed)? {
+        match plan_serf_health(view.node(name.folded())?, NodeLiveness::Failed)? {
             Command::Register(registration) => Some(registration),
             _ => None,
         }
@@ -88,7 +90,7 @@ pub fn plan_missing_serf_health(view: &View, members: &[Member]) -> Vec<Command>
     let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
     let entries = alive.filter_map(|member| view.node(member.name.folded()));
     let unchecked = entries.filter(|entry| entry.serf_health().is_none());
-    unchecked.filter_map(|entry| plan_serf_health(entry, Verdict::Alive)).collect()
+    unchecked.filter_map(|entry| plan_serf_health(entry, NodeLiveness::Alive)).collect()
 }
 
 fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: &mut Vec<Command>) {
@@ -106,7 +108,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         // The gossip member has the name of a catalog node but a different node ID, so it has
         // replaced that node. Mark the old node as failed first, because the catalog refuses to
         // give a live node's name to another node ID.
-        old_failure = plan_serf_health(entry, Verdict::Failed);
+        old_failure = plan_serf_health(entry, NodeLiveness::Failed);
         node_info = Some(node_attributes_from_member(member, id));
     }
     let service = build_consul_service(member);
@@ -152,14 +154,14 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
 }
 
 /// Returns the command that writes a verdict into a node's `serfHealth`, unless it is there already.
-fn plan_serf_health(entry: &NodeEntry, verdict: Verdict) -> Option<Command> {
+fn plan_serf_health(entry: &NodeEntry, verdict: NodeLiveness) -> Option<Command> {
     let (status, output) = match verdict {
-        Verdict::FailedTogether => return None,
-        Verdict::Failed => (HealthStatus::Critical, "Agent not live or unreachable"),
-        Verdict::Alive | Verdict::AliveOverRpc if has_agent_owned_serf_health(entry) => {
+        NodeLiveness::FailedTogether => return None,
+        NodeLiveness::Failed => (HealthStatus::Critical, "Agent not live or unreachable"),
+        NodeLiveness::Alive | NodeLiveness::AliveOverRpc if has_agent_owned_serf_health(entry) => {
             return None;
         }
-        Verdict::Alive | Verdict::AliveOverRpc => (HealthStatus::Passing, ALIVE_OUTPUT),
+        NodeLiveness::Alive | NodeLiveness::AliveOverRpc => (HealthStatus::Passing, ALIVE_OUTPUT),
     };
     let check = build_serf_health_check(status, output).ok()?;
     (!has_matching_check(entry, &check))

@@ -18,7 +18,7 @@ use crate::leader::reconcile::{
     CONSUL_SERVICE, build_register_check_command, build_serf_health_check, deregister_node,
     has_matching_check, plan_serf_health,
 };
-use crate::leader::{Verdict, Verdicts, admitted_members};
+use crate::leader::{NodeLiveness, Verdicts, admitted_members};
 
 /// Returns the nodes whose agent should be a gossip member by now, but is not.
 #[must_use]
@@ -37,7 +37,7 @@ pub fn plan_absent_agent_health(
     verdicts: &Verdicts,
 ) -> Vec<Command> {
     let plan = |name: &NodeName| {
-        let verdict = verdicts.get(name).filter(|verdict| **verdict != Verdict::Alive)?;
+        let verdict = verdicts.get(name).filter(|verdict| **verdict != NodeLiveness::Alive)?;
         plan_serf_health(view.node(name.folded())?, *verdict)
     };
     absent.iter().filter_map(plan).collect()
@@ -66,7 +66,7 @@ pub fn plan_orphaned_node_removal(
     for entry in find_orphans(view, members) {
         // An agent whose gossip port is blocked may still use the servers.
         let is_gone = match verdicts.get(&entry.node.name) {
-            Some(verdict) => *verdict != Verdict::AliveOverRpc,
+            Some(verdict) => *verdict != NodeLiveness::AliveOverRpc,
             None => entry.is_marked_failed(),
         };
         match restored_grace_end(view, entry, now) {

@@ -18,7 +18,7 @@ use lictor_state::catalog::operation::TxnOperation;
 use lictor_state::catalog::{Catalog, Command, Reply, View, apply, backup};
 
 use super::orphans::POOL_CONVERGED_AFTER;
-use crate::leader::{Verdict, Verdicts};
+use crate::leader::{NodeLiveness, Verdicts};
 
 /// Reconciles as a leader that has confirmed every member's status.
 fn reconcile(view: &View, members: &[Member], datacenter: &Datacenter) -> Vec<Command> {
@@ -42,8 +42,8 @@ fn plan_orphaned_node_removal(
 
 fn confirm_gossip(view: &View, members: &[Member]) -> Verdicts {
     let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
-    let all = view.nodes().map(|entry| (entry.node.name.clone(), Verdict::Failed));
-    all.chain(alive.map(|member| (member.name.clone(), Verdict::Alive))).collect()
+    let all = view.nodes().map(|entry| (entry.node.name.clone(), NodeLiveness::Failed));
+    all.chain(alive.map(|member| (member.name.clone(), NodeLiveness::Alive))).collect()
 }
 
 fn node_name(name: &str) -> NodeName {
@@ -240,7 +240,7 @@ fn absent_agent_that_calls_the_servers_keeps_its_node() {
     let mut catalog = Catalog::default();
     register_node(&mut catalog, "c", "c", &["serfHealth"]);
     let view = View::new(catalog);
-    for verdicts in [Verdicts::new(), [(node_name("c"), Verdict::AliveOverRpc)].into()] {
+    for verdicts in [Verdicts::new(), [(node_name("c"), NodeLiveness::AliveOverRpc)].into()] {
         let commands =
             super::plan_orphaned_node_removal(&view, &[], &verdicts, POOL_CONVERGED_AFTER, Now(0));
         assert_eq!(commands, []);

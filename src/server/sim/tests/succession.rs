@@ -95,7 +95,7 @@ async fn cluster_with_a_quorum_is_not_superseded_after_a_rolling_restart() {
     let leader = servers.wait_for_leader().await;
     assert_excluded_and_reported(&servers, leader, "n4", 3).await;
 
-    // The servers remember that they have outlived this recovery.
+    // After a restart, the servers must still know that the recovered server has not superseded them.
     (1..=3).for_each(|number| servers.kill(number));
     for number in 1..=3 {
         restart(&servers, number).await;

@@ -20,7 +20,7 @@ use crate::kubernetes::access::report_unusable_clusters;
 use crate::leader::duties::{propose_or_warn, register_member_node_waiter};
 
 #[derive(Clone)]
-pub(super) struct Upkeep {
+pub(super) struct ServerDuties {
     pub(super) raft: RaftNode,
     pub(super) reader: ViewReader,
     pub(super) members: PoolHandle,
@@ -28,7 +28,7 @@ pub(super) struct Upkeep {
     pub(super) external: Arc<ExternalAccess>,
 }
 
-impl Upkeep {
+impl ServerDuties {
     pub(super) async fn run(self) {
         tokio::join!(
             self.report_recovery(),
