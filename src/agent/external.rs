@@ -18,13 +18,13 @@ use lictor_state::catalog::operation::{TxnOperation, TxnSubject};
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{Command, View};
 
-use crate::schedule::{CheckSchedule, DueRun, ProbeLane, QueueId};
+use crate::schedule::{CheckSchedule, DueRun, ProbeLane, QueueId, SlotSource};
 use crate::threshold::StatusThreshold;
-use crate::{CheckConcurrency, DefinitionSource, ExternalResult};
+use crate::{CheckConcurrency, ExternalResult};
 
 pub struct ExternalMonitor {
     settings: ExternalCheckSettings,
-    schedule: CheckSchedule,
+    schedule: CheckSchedule<HealthStatus>,
     /// The schedule's key for each check, which is a number, because IDs are unique only per node.
     keys: BTreeMap<(NodeName, CheckId), CheckId>,
     checks: BTreeMap<CheckId, MonitoredCheck>,
@@ -80,7 +80,7 @@ impl ExternalMonitor {
         let interval = check.definition.as_ref()?.to_probe()?.timing()?.interval;
         self.last_key += 1;
         let key = CheckId::new(&self.last_key.to_string()).ok()?;
-        let queue = QueueId { lane: ProbeLane::Socket, source: select_share(check.status) };
+        let queue = QueueId { lane: ProbeLane::Socket, source: check.status };
         self.schedule.insert(&key, interval, queue, now);
         let monitored = MonitoredCheck {
             stored: Arc::clone(check),
@@ -126,7 +126,7 @@ impl ExternalMonitor {
         let stored = entry.checks.get(&check.id).filter(|it| monitored.is_unchanged(it))?;
         self.schedule.set_postponed(&run.id, result.is_none(), now);
         let result = result?;
-        self.schedule.set_source(&run.id, select_share(result.status.unwrap_or(stored.status)));
+        self.schedule.set_source(&run.id, result.status.unwrap_or(stored.status));
         let operations = monitored.record(entry, stored, result, now)?;
         Some(Command::Transact(Transaction { operations }))
     }
@@ -192,10 +192,11 @@ impl MonitoredCheck {
     }
 }
 
-/// Failing checks take their slots from the share of another source, so that their timeouts cannot
-/// delay the healthy checks.
-fn select_share(status: HealthStatus) -> DefinitionSource {
-    if status == HealthStatus::Critical { DefinitionSource::File } else { DefinitionSource::Http }
+/// Each status has its own reserve, so that the timeouts of failing checks cannot delay the others.
+impl SlotSource for HealthStatus {
+    fn all(_: ProbeLane) -> &'static [Self] {
+        &[Self::Passing, Self::Warning, Self::Critical]
+    }
 }
 
 /// The minimum time between two writes that change only the output of a failing check.

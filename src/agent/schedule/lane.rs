@@ -28,20 +28,24 @@ impl ProbeLane {
     pub(crate) fn from_probe(probe: &Probe) -> Self {
         if probe.spawns_local_process() { Self::Script } else { Self::Socket }
     }
+}
 
-    /// Returns the sources that can define checks of this kind. Labels cannot run programs.
-    fn sources(self) -> &'static [DefinitionSource] {
-        match self {
-            Self::Script => &[DefinitionSource::File, DefinitionSource::Http],
-            Self::Socket => &DefinitionSource::ALL,
-        }
+/// A class of checks that has its own reserve of slots.
+pub(crate) trait SlotSource: Copy + Ord + 'static {
+    fn all(lane: ProbeLane) -> &'static [Self];
+}
+
+impl SlotSource for DefinitionSource {
+    fn all(lane: ProbeLane) -> &'static [Self] {
+        // Labels cannot run programs.
+        if lane == ProbeLane::Script { &[Self::File, Self::Http] } else { &Self::ALL }
     }
 }
 
 /// The scheduled checks of one lane, and the limit on their concurrent runs.
 #[derive(Debug)]
-pub(super) struct LaneQueues {
-    queues: BTreeMap<DefinitionSource, SourceQueue>,
+pub(super) struct LaneQueues<S> {
+    queues: BTreeMap<S, SourceQueue>,
     running_max: usize,
     /// The number of slots that are reserved for each source.
     reserve: usize,
@@ -54,9 +58,9 @@ pub(super) struct SourceQueue {
     pub(super) running: usize,
 }
 
-impl LaneQueues {
+impl<S: SlotSource> LaneQueues<S> {
     pub(super) fn new(lane: ProbeLane, running_max: usize) -> Self {
-        let sources = lane.sources();
+        let sources = S::all(lane);
         Self {
             queues: sources.iter().map(|source| (*source, SourceQueue::default())).collect(),
             running_max,
@@ -64,7 +68,7 @@ impl LaneQueues {
         }
     }
 
-    pub(super) fn queue_mut(&mut self, source: DefinitionSource) -> &mut SourceQueue {
+    pub(super) fn queue_mut(&mut self, source: S) -> &mut SourceQueue {
         self.queues.entry(source).or_default()
     }
 
@@ -84,7 +88,7 @@ impl LaneQueues {
     }
 
     /// Returns the queues that cannot start another run.
-    pub(super) fn blocked_queues(&self) -> impl Iterator<Item = (DefinitionSource, &SourceQueue)> {
+    pub(super) fn blocked_queues(&self) -> impl Iterator<Item = (S, &SourceQueue)> {
         let blocked = self.queues.iter().filter(|(_, queue)| !self.has_free_slot(queue));
         blocked.map(|(source, queue)| (*source, queue))
     }

@@ -8,12 +8,12 @@ use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::{GoDuration, Now};
 
 use crate::DefinitionSource;
-use crate::schedule::{CheckSchedule, ProbeLane, QueueId};
+use crate::schedule::{CheckSchedule, ProbeLane, QueueId, SlotSource};
 
 /// The script checks or the network checks of one source that are overdue for lack of a slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LateChecks {
-    pub source: DefinitionSource,
+pub struct LateChecks<S = DefinitionSource> {
+    pub source: S,
     pub count: usize,
     lane: ProbeLane,
     /// Whether the checks wait for a host name lookup instead.
@@ -25,9 +25,9 @@ pub struct LateChecks {
     oldest_run: Option<(CheckId, Duration)>,
 }
 
-impl CheckSchedule {
+impl<S: SlotSource> CheckSchedule<S> {
     /// Returns the checks that have waited for a slot for at least [`LATE_DELAY_MIN`].
-    pub(crate) fn late_checks(&self, now: Now) -> Vec<LateChecks> {
+    pub(crate) fn late_checks(&self, now: Now) -> Vec<LateChecks<S>> {
         let mut late = Vec::new();
         for lane in ProbeLane::ALL {
             for (source, queue) in self.lane(lane).blocked_queues() {

@@ -21,22 +21,22 @@ use lictor_base::model::limits::CHECK_INTERVAL_MIN_MS;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 
-pub(crate) use self::lane::ProbeLane;
 use self::lane::{LaneQueues, SourceQueue};
+pub(crate) use self::lane::{ProbeLane, SlotSource};
 pub(crate) use self::late::LATE_DELAY_MIN;
 pub use self::late::LateChecks;
 use crate::{CheckConcurrency, DefinitionSource};
 
 /// The schedule of all periodic checks.
 #[derive(Debug)]
-pub(crate) struct CheckSchedule {
+pub(crate) struct CheckSchedule<S = DefinitionSource> {
     seed: u64,
-    entries: BTreeMap<CheckId, ScheduleEntry>,
+    entries: BTreeMap<CheckId, ScheduleEntry<S>>,
     /// The checks that spawn a process.
-    scripts: LaneQueues,
+    scripts: LaneQueues<S>,
     /// The checks that probe over the network.
-    sockets: LaneQueues,
-    running: BTreeMap<CheckId, ActiveRun>,
+    sockets: LaneQueues<S>,
+    running: BTreeMap<CheckId, ActiveRun<S>>,
     /// Since when each check has been unable to start its host name lookup.
     postponed: BTreeMap<CheckId, Now>,
     last_run_id: RunId,
@@ -48,22 +48,22 @@ pub(crate) struct RunId(u64);
 
 /// Identifies the queue in which a check waits for a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct QueueId {
+pub(crate) struct QueueId<S = DefinitionSource> {
     pub(crate) lane: ProbeLane,
-    pub(crate) source: DefinitionSource,
+    pub(crate) source: S,
 }
 
 /// A run in progress.
 #[derive(Clone, Copy, Debug)]
-struct ActiveRun {
+struct ActiveRun<S> {
     id: RunId,
     /// The queue whose slot the run holds, even if the check is redefined meanwhile.
-    queue: QueueId,
+    queue: QueueId<S>,
     started: Now,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct ScheduleEntry {
+struct ScheduleEntry<S> {
     interval: Duration,
     /// When the first run was due.
     inserted: Now,
@@ -71,7 +71,7 @@ struct ScheduleEntry {
     phase: Now,
     /// The time of the next run.
     due: Now,
-    queue: QueueId,
+    queue: QueueId<S>,
     /// Runs with an ID up to this one started before the check was last redefined, so their results
     /// are discarded.
     last_stale_run: RunId,
@@ -86,7 +86,7 @@ pub(crate) struct DueRun {
     pub(crate) started: Now,
 }
 
-impl CheckSchedule {
+impl<S: SlotSource> CheckSchedule<S> {
     /// Creates an empty schedule with the given concurrency limits.
     pub(crate) fn new(seed: u64, running_max: CheckConcurrency) -> Self {
         Self {
@@ -101,7 +101,7 @@ impl CheckSchedule {
     }
 
     /// Schedules a new or redefined check. Its first run is due at once.
-    pub(crate) fn insert(&mut self, id: &CheckId, interval: Duration, queue: QueueId, now: Now) {
+    pub(crate) fn insert(&mut self, id: &CheckId, interval: Duration, queue: QueueId<S>, now: Now) {
         self.remove(id);
         let interval = interval.max(Duration::from_millis(CHECK_INTERVAL_MIN_MS));
         let phase = now.after(self.offset_within_interval(id, interval));
@@ -149,7 +149,7 @@ impl CheckSchedule {
     }
 
     /// Records which source now defines a check, without changing its next run.
-    pub(crate) fn set_source(&mut self, id: &CheckId, source: DefinitionSource) {
+    pub(crate) fn set_source(&mut self, id: &CheckId, source: S) {
         let Some(entry) = self.entries.get_mut(id).filter(|it| it.queue.source != source) else {
             return;
         };
@@ -222,18 +222,18 @@ impl CheckSchedule {
         [self.scripts.next_deadline(), self.sockets.next_deadline()].into_iter().flatten().min()
     }
 
-    fn queue_mut(&mut self, queue: QueueId) -> &mut SourceQueue {
+    fn queue_mut(&mut self, queue: QueueId<S>) -> &mut SourceQueue {
         self.lane_mut(queue.lane).queue_mut(queue.source)
     }
 
-    fn lane(&self, lane: ProbeLane) -> &LaneQueues {
+    fn lane(&self, lane: ProbeLane) -> &LaneQueues<S> {
         match lane {
             ProbeLane::Script => &self.scripts,
             ProbeLane::Socket => &self.sockets,
         }
     }
 
-    fn lane_mut(&mut self, lane: ProbeLane) -> &mut LaneQueues {
+    fn lane_mut(&mut self, lane: ProbeLane) -> &mut LaneQueues<S> {
         match lane {
             ProbeLane::Script => &mut self.scripts,
             ProbeLane::Socket => &mut self.sockets,

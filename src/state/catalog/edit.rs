@@ -37,7 +37,7 @@ impl Catalog {
             let (services, checks) = (OrdMap::new(), OrdMap::new());
             let node_checks = Arc::default();
             let node = Arc::clone(node);
-            let entry = NodeEntry { node, services, checks, node_checks, revision };
+            let entry = NodeEntry { revision, node, services, checks, node_checks };
             self.nodes.insert(name.clone(), Arc::new(entry));
         }
         self.edit_node_instances(&name, revision, |instance| instance.node = Arc::clone(node));
