@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::limits::NODE_FAILURE_TIMEOUT_MIN;
 use lictor_state::catalog::apply::OutageBaseline;
 use tokio::time::Instant;
 
@@ -75,6 +76,7 @@ const GRACE_MIN: Duration = Duration::from_secs(3);
 
 /// A start or a switch to another server takes less time, and must not delay real failures.
 const OUTAGE_MIN: Duration = Duration::from_millis(1_300);
+const _: () = assert!(OUTAGE_MIN.as_millis() < NODE_FAILURE_TIMEOUT_MIN.as_millis());
 
 /// An outage begins up to this long before the agent notices that its server is silent.
 const DETECTION_TIME: Duration = Duration::from_secs(2);

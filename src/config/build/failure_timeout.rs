@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use lictor_base::model::limits::NODE_FAILURE_TIMEOUT_MIN;
+
 use crate::build::report_error_at_key;
 use crate::read::{self, Diagnostics};
 use crate::syntax::value::ConfigValue;
@@ -14,7 +16,7 @@ pub(super) fn read_failure_timeout(
     let Some(timeout) = read::get_duration(root, KEY) else {
         return read_suspicion_timeout(root.get("gossip_lan")?);
     };
-    if !(TIMEOUT_MIN..=TIMEOUT_MAX).contains(&timeout) {
+    if !(NODE_FAILURE_TIMEOUT_MIN..=TIMEOUT_MAX).contains(&timeout) {
         report_error_at_key(diagnostics, root, KEY, &format!("`{KEY}` must be between 3s and 1h"));
     }
     Some(timeout)
@@ -31,8 +33,6 @@ fn read_suspicion_timeout(block: &ConfigValue) -> Option<Duration> {
 }
 
 const KEY: &str = "node_failure_timeout";
-
-const TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
 

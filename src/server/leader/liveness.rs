@@ -10,6 +10,7 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use lictor_base::model::cluster::member::PingOutcome;
+use lictor_base::model::limits::NODE_FAILURE_TIMEOUT_MIN;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::{GoDuration, Now};
@@ -234,9 +235,9 @@ impl LivenessMonitor {
     }
 }
 
-/// A leader without a quorum for this long may be isolated, so it discards its evidence. This is
-/// less than any `node_failure_timeout`.
+/// A leader without a quorum for this long may be isolated, so it discards its evidence.
 const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
+const _: () = assert!(QUORUM_AGE_MAX.as_millis() < NODE_FAILURE_TIMEOUT_MIN.as_millis());
 
 /// Limits the work in a large pool, because each poll visits every member.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);

@@ -71,3 +71,6 @@ pub const CLOSED_PORT_EXTRA_TIME: Duration = Duration::from_secs(1);
 
 /// Maximum number of live but unreachable members that an agent keeps testing, and reports.
 pub const UNREACHABLE_MEMBERS_MAX: usize = 8;
+
+/// Minimum of the `node_failure_timeout` setting.
+pub const NODE_FAILURE_TIMEOUT_MIN: Duration = Duration::from_secs(3);

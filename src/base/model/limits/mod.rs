@@ -167,6 +167,7 @@ pub const DNS_TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle timeout of a DNS over TCP connection while at least three quarters of the allowed
 /// connections are open. It is shorter than usual, to free connections for new clients.
 pub const DNS_TCP_BUSY_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+const _: () = assert!(DNS_TCP_BUSY_IDLE_TIMEOUT.as_millis() < DNS_TCP_IDLE_TIMEOUT.as_millis());
 
 /// Handshake timeout for clients of DNS over TLS.
 pub const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

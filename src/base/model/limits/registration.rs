@@ -95,3 +95,4 @@ pub const OLD_RESULT_TIME: Duration = Duration::from_secs(1);
 
 /// How long a request that ends maintenance waits for the checks. It exceeds their default timeouts.
 pub const RERUN_WAIT_MAX: Duration = Duration::from_secs(45);
+const _: () = assert!(crate::model::check::FIRST_RUN_MAX.as_millis() < RERUN_WAIT_MAX.as_millis());

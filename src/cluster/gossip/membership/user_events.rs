@@ -118,6 +118,7 @@ fn broadcast_event(event: &WireUserEvent, swim: &mut Swim) {
 /// after which this agent requests missing tags: those responses also report Lamport times, and
 /// would suppress new events that are still propagating.
 const JOIN_WINDOW: Duration = Duration::from_millis(200);
+const _: () = assert!(JOIN_WINDOW.as_millis() < super::TAGS_WAIT.as_millis());
 
 /// Maximum amount by which another agent's Lamport time may exceed the local clock.
 const TIME_JUMP_MAX: u64 = 1 << 40;

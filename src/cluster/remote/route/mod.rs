@@ -266,6 +266,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// mistaking a slow link for an outage: a server with a 600 ms round-trip time exceeds
 /// `CONNECT_TIMEOUT`, but can still connect and respond within this time.
 const SLOW_LINK_GRACE: Duration = Duration::from_millis(1_500);
+const _: () = assert!(CONNECT_TIMEOUT.as_millis() < SLOW_LINK_GRACE.as_millis());
 
 /// How long after the last failed call the servers are still assumed to be unreachable. An agent
 /// with a catalog subscription retries more often than this, so for it the assumption lasts for the
