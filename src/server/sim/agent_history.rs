@@ -180,6 +180,20 @@ pub(super) fn find_cache_differences(cached: &View, catalog: &View) -> Vec<Strin
     for key in keys {
         let [actual, expected] =
             [cached, catalog].map(|view| view.collect_for_client_cache(&key, Revision(0)).nodes);
+        if let ExcerptKey::Service(name) = &key {
+            // An excerpt omits texts, which must change neither a cause nor a verdict.
+            let [actual, expected] = [cached, catalog].map(|view| {
+                let instances =
+                    view.service(name.folded()).into_iter().flat_map(|it| it.instances.values());
+                instances
+                    .map(|it| (it.eligibility(), it.worst_check().map(|it| it.cause())))
+                    .collect::<Vec<_>>()
+            });
+            differences.extend(
+                (actual != expected)
+                    .then(|| format!("{name} has {actual:?} instead of {expected:?}")),
+            );
+        }
         if actual != expected {
             differences.push(format!("{key:?} is {actual:?} and should be {expected:?}"));
         }

@@ -68,6 +68,16 @@ const FAILURES: &[(&str, &str)] = &[
         "Down proxy a1",
     ),
     ("a1 flaps web1", "Flapping web a1"),
+    ("a1 flaps web1; n1 churns", "Flapping web a1"),
+    ("a1 agent/check/fail/service:web1?note=Kubernetes:%20terminating", "Down web a1"),
+    (
+        r#"a1 registers {"Name":"db","Failback":false,"Check":{"TTL":"1h","Status":"passing"}}; a2 registers {"Name":"db","Priority":2}; wait 40; a1 agent/check/fail/service:db?note=full"#,
+        "a standby has replaced",
+    ),
+    (
+        "n1 catalog/maintenance?node=a1&for=10s; a1 agent/leave; a4 asks web",
+        "run `lictor status -dismiss",
+    ),
     (
         r#"a1 registers {"Name":"db","Failback":false,"Check":{"TTL":"1h","Status":"passing"}}; a2 registers {"Name":"db","Priority":2}; wait 40; a1 agent/check/fail/service:db?note=full; wait 5; a2 agent/service/deregister/db"#,
         "Down db a1",
@@ -111,6 +121,9 @@ const HARMLESS: &[&str] = &[
     r#"a1 registers {"Name":"job","Check":{"TTL":"1h"}}; a1 registers {"Name":"proxy","Check":{"AliasService":"job"}}; a2 registers {"Name":"remote","Check":{"AliasNode":"a1","AliasService":"job"}}"#,
     r#"a1 registers {"Name":"db","Address":"db.example.test"}"#,
     "a4 agent/leave; wait 15",
+    "n1 catalog/maintenance?node=a1; a1 agent/leave; a4 asks web",
+    "a1 agent/service/maintenance/web1?enable=true&reason=(failback+%3D+false)",
+    "n1 catalog/maintenance?name=web&reason=it+failed+and+a+standby+took+over+(failback+%3D+false)",
     "a1 agent/service/deregister/web1; wait 3; n1 dies; wait 5; n2 catalog/history/dismiss?service=web; n1 starts; wait 5; n1 asks web",
     "n1 restarts; n2 restarts; n3 restarts",
 ];
@@ -197,6 +210,17 @@ impl TestCluster {
                     put(
                         &format!("agent/check/update/service:{argument}"),
                         &json!({ "Status": status }).to_string(),
+                    )
+                    .await;
+                }
+            }
+            "churns" => {
+                for batch in 0..20 {
+                    let set = |job| json!({ "Service": { "Verb": "set", "Node": "jobs", "Service": { "Service": format!("job-{batch}-{job}") } } });
+                    let node = json!({ "Node": { "Verb": "set", "Node": { "Node": "jobs", "Address": "192.0.2.8" } } });
+                    put(
+                        "txn",
+                        &[node].into_iter().chain((0..60).map(set)).collect::<Value>().to_string(),
                     )
                     .await;
                 }

@@ -120,3 +120,29 @@ fn damage_makes_only_its_own_period_unknown() {
     store.remove_coverage(&(Now(20_000)..Now(30_000)));
     assert_eq!(read(&[&store]), "Up 10, Unknown 10, Up 60, Down 10; 1 events");
 }
+
+#[test]
+fn availability_begins_with_the_first_result_or_when_that_is_overdue() {
+    let mut starting = step("web", 20, 0, 1);
+    starting.counts.as_mut().unwrap().starting = 1;
+    for (passed_at, expected) in [(25, "Unknown 15, Up 75"), (70, "Unknown 40, Down 20, Up 30")] {
+        let store = store(&[(0, 100)], [starting.clone(), step("web", passed_at, 1, 1)]);
+        assert_eq!(read(&[&store]), format!("{expected}; 2 events"));
+    }
+}
+
+#[test]
+fn gap_is_reported_only_if_no_server_had_a_leader() {
+    let leaderless = |second| ServiceEvent {
+        kind: EventKind::Leaderless,
+        service: None,
+        counts: None,
+        ..step("-", second, 0, 0)
+    };
+    let cut_off = store(&[(0, 5), (30, 40), (80, 100)], [leaderless(8), leaderless(43)]);
+    let query = TimelineQuery { service: None, from: Now(10_000) };
+    let extracts = [cut_off, store(&[(30, 70)], [])].map(|it| it.extract(&query, |_| true));
+    let report = TimelineReport::merge(extracts.into(), &(query.from..Now(100_000)));
+    let gaps: Vec<_> = report.gaps.iter().map(|it| (it.seconds, it.is_leaderless)).collect();
+    assert_eq!((gaps, report.events.len()), (vec![(20.0, true), (10.0, false)], 0));
+}

@@ -33,6 +33,8 @@ mod acl;
 
 mod prepared;
 
+mod verdicts;
+
 /// Registers an instance from a line of the form `NODE ADDRESS [KEY=VALUE ...]`.
 ///
 /// `id=`, `name=`, `tags=` and `own=` (the service address) describe the service. `node=STATUS` and
@@ -119,6 +121,26 @@ impl Default for ExplainCase<'_> {
     }
 }
 
+fn build_context<'a>(
+    view: &'a View,
+    acl: &'a Authorizer,
+    config: &'a Arc<ResponderConfig>,
+    zones: &'a Arc<ZoneSet>,
+) -> QueryContext<'a> {
+    QueryContext {
+        view,
+        acl,
+        is_token_resolved: true,
+        tokens: &AclsDisabled,
+        config,
+        now: Now(1_000),
+        age: Duration::ZERO,
+        cookie_secret: CookieSecret([7; 16]),
+        zones,
+        upstream: &NoUpstream,
+    }
+}
+
 /// Explains a query, and checks the explanation against `expected` and against the real response.
 fn check(case: ExplainCase<'_>, expected: &Expect) {
     let mut catalog = Catalog::default();
@@ -130,18 +152,8 @@ fn check(case: ExplainCase<'_>, expected: &Expect) {
     let mut config = DnsConfig::new(Datacenter::new("dc1").unwrap(), node);
     (case.configure)(&mut config);
     let (config, zones) = (Arc::new(ResponderConfig::new(config)), Arc::<ZoneSet>::default());
-    let context = QueryContext {
-        view: &view,
-        acl: &Authorizer::allow_all(),
-        is_token_resolved: true,
-        tokens: &AclsDisabled,
-        config: &config,
-        now: Now(1_000),
-        age: Duration::ZERO,
-        cookie_secret: CookieSecret([7; 16]),
-        zones: &zones,
-        upstream: &NoUpstream,
-    };
+    let acl = Authorizer::allow_all();
+    let context = build_context(&view, &acl, &config, &zones);
     let (name, kind) = case.question.split_once(' ').unwrap();
     let options = QueryOptions { edns: case.edns, ..QueryOptions::default() };
     let bytes = build_query(name, kind, &options, 7).unwrap();
