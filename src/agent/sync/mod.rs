@@ -450,7 +450,7 @@ fn to_catalog_service(
     before: Option<&Arc<Service>>,
 ) -> Service {
     Service {
-        tags: tags.to_vec(),
+        tags: tags.into(),
         create_revision: before.map(|before| before.create_revision).unwrap_or_default(),
         modify_revision: before.map(|before| before.modify_revision).unwrap_or_default(),
         ..definition.to_service()

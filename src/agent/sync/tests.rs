@@ -289,7 +289,7 @@ fn tag_override_preserves_catalog_tags() {
     let overridable = |port| ServiceDefinition {
         enable_tag_override: true,
         port,
-        tags: vec![tag("mine")],
+        tags: [tag("mine")].into(),
         ..service("web", Vec::new())
     };
     let mut catalog = Catalog::default();
@@ -305,7 +305,7 @@ fn tag_override_preserves_catalog_tags() {
     let plan = plan_full_sync(&View::new(catalog.clone()), &by_agent);
     let mut overridden = plan.commands.clone();
     if let Some(Command::Register(registration)) = overridden.first_mut() {
-        registration.service.as_mut().unwrap().tags = vec![tag("theirs")];
+        registration.service.as_mut().unwrap().tags = [tag("theirs")].into();
     }
     apply_commands(&mut catalog, plan.node_registration.into_iter().chain(overridden));
     let view = View::new(catalog);

@@ -294,7 +294,7 @@ pub struct CheckedService {
     pub id: ServiceId,
     pub name: ServiceName,
     #[serde(default)]
-    pub tags: Vec<Tag>,
+    pub tags: Arc<[Tag]>,
 }
 
 /// How long a deployed process may take to pass its checks before it counts as failed.

@@ -78,7 +78,7 @@ impl std::error::Error for TagsError {}
 ///
 /// # Errors
 /// Returns an error if there are too many tags, their total size is too large, or a tag is invalid.
-pub fn parse_tags(texts: &[&str]) -> Result<Vec<Tag>, TagsError> {
+pub fn parse_tags(texts: &[&str]) -> Result<Arc<[Tag]>, TagsError> {
     if SERVICE_TAGS_MAX < texts.len() {
         return Err(TagsError::TooMany(texts.len()));
     }
@@ -94,7 +94,7 @@ pub fn parse_tags(texts: &[&str]) -> Result<Vec<Tag>, TagsError> {
             Err(error) => errors.push((index, error)),
         }
     }
-    if errors.is_empty() { Ok(tags) } else { Err(TagsError::Invalid(errors)) }
+    if errors.is_empty() { Ok(tags.into()) } else { Err(TagsError::Invalid(errors)) }
 }
 
 /// Splits the list of tags in a label or an annotation at commas. `\,` is a literal comma.
@@ -166,8 +166,8 @@ macro_rules! define_service_types {
 }
 
 define_service_types! {
-    /// Tags in registration order.
-    tags: Vec<Tag>,
+    /// Tags in registration order. Instances and their checks share equal lists.
+    tags: Arc<[Tag]>,
     /// `None` if the instance uses its node's address.
     address: Option<Address>,
     /// Addresses keyed by network.

@@ -107,7 +107,7 @@ fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Opti
     }
 }
 
-fn read_tags(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceName) -> Vec<Tag> {
+fn read_tags(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceName) -> Arc<[Tag]> {
     let configured = read::get_list(value, "tags");
     // Consul before 1.0 accepted a single `tag`.
     let single = value.get("tag").filter(|_| configured.is_empty()).map(std::slice::from_ref);
@@ -139,7 +139,7 @@ fn read_tags(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceN
             }
         }
     }
-    Vec::new()
+    Arc::default()
 }
 
 fn read_address(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Address> {

@@ -23,11 +23,8 @@ impl Catalog {
         if service.meta == other.service.meta {
             service.meta.clone_from(&other.service.meta);
         }
-        for tag in &mut service.tags {
-            let same = other.service.tags.iter().find(|other| other.as_str() == tag.as_str());
-            if let Some(same) = same {
-                *tag = same.clone();
-            }
+        if service.tags == other.service.tags {
+            service.tags.clone_from(&other.service.tags);
         }
     }
 
@@ -62,10 +59,8 @@ impl Catalog {
         if service.id.as_str() == checked.id.as_str() {
             checked.id = service.id.clone();
         }
-        for (tag, same) in checked.tags.iter_mut().zip(&service.tags) {
-            if tag.as_str() == same.as_str() {
-                *tag = same.clone();
-            }
+        if checked.tags == service.tags {
+            checked.tags.clone_from(&service.tags);
         }
     }
 }

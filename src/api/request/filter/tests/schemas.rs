@@ -89,7 +89,7 @@ fn sample_service(is_full: bool) -> Service {
     let tagged = TaggedAddress { address: "a".to_owned(), port: 1 };
     let port = NamedPort { name: "a".to_owned(), port: 1, is_default: true };
     Service {
-        tags: if is_full { vec![Tag::new("a").unwrap()] } else { Vec::new() },
+        tags: if is_full { [Tag::new("a").unwrap()].into() } else { [].into() },
         address: is_full.then(|| Address::new("10.0.0.2").unwrap()),
         tagged_addresses: is_full.then(|| ("k".to_owned(), tagged)).into_iter().collect(),
         meta: Arc::new(is_full.then(|| ("k".to_owned(), "a".to_owned())).into_iter().collect()),

@@ -17,7 +17,7 @@ fn definition_serializes_with_consul_field_names() {
     let timing =
         ProbeTiming { interval: Duration::from_secs(90), timeout: Duration::from_millis(1_500) };
     let definition = ServiceDefinition {
-        tags: vec![Tag::new("v1").expect("legal")],
+        tags: [Tag::new("v1").expect("legal")].into(),
         meta: std::sync::Arc::new([("rack".to_owned(), "a".to_owned())].into_iter().collect()),
         port: 80,
         weights: Weights { passing: 3, warning: 0 },

@@ -56,7 +56,7 @@ fn register(catalog: &mut Catalog, line: &str) {
     };
     let name = ServiceName::new(value("name=").unwrap_or("web")).unwrap();
     let id = ServiceId::new(value("id=").unwrap_or("web")).unwrap();
-    let tags: Vec<Tag> = value("tags=")
+    let tags: Arc<[Tag]> = value("tags=")
         .into_iter()
         .flat_map(|tags| tags.split(','))
         .map(|tag| Tag::new(tag).unwrap())

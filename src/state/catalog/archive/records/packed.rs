@@ -182,6 +182,16 @@ impl<T: ConsulCodec> ConsulCodec for Vec<T> {
     }
 }
 
+impl<T: ConsulCodec + Clone> ConsulCodec for std::sync::Arc<[T]> {
+    fn pack(&self) -> Value {
+        self.to_vec().pack()
+    }
+
+    fn unpack(value: &Value) -> Result<Self, String> {
+        Vec::unpack(value).map(Self::from)
+    }
+}
+
 impl<T: ConsulCodec> ConsulCodec for BTreeMap<String, T> {
     fn pack(&self) -> Value {
         let entries = self.iter().map(|(key, value)| (key.pack(), value.pack()));
