@@ -11,6 +11,7 @@ use lictor_base::model::maintenance::Maintenance;
 use lictor_base::model::name::{CheckId, NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport};
 use lictor_base::model::report::history::{HistoryEntry, HistoryKind, summarize_history};
+use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{
     AWAITED_AGENT_WARNING, ClusterFacts, Problem, ProblemKind,
 };
@@ -36,11 +37,8 @@ pub struct AgentReport {
 pub struct ClusterSummary {
     pub facts: ClusterFacts,
     pub lost: LostInstances,
-    /// The servers whose disk is full.
-    pub(crate) full_disks: Vec<String>,
-    /// What may have problems that this summary lacks, each with the reason.
-    pub(crate) unchecked: Vec<String>,
-    pub(crate) notices: Vec<String>,
+    /// The caller adds the nodes and services.
+    pub overview: Overview,
 }
 
 impl ClusterSummary {
@@ -60,17 +58,17 @@ impl ClusterSummary {
             (NamedResource::Node, "nodes without node:read"),
             (NamedResource::Service, "services without service:read"),
         ] {
-            summary.unchecked.extend((!acl.can_read_all(kind)).then(|| text.to_owned()));
+            summary.overview.unchecked.extend((!acl.can_read_all(kind)).then(|| text.to_owned()));
         }
         if acl.can_read_operator() {
             summary.add_servers(backend, cluster, node, view);
         } else {
-            summary.unchecked.push("the servers' health without operator:read".to_owned());
+            summary.overview.unchecked.push("the servers' health without operator:read".to_owned());
         }
         summary.add_reports(&reports, acl);
         let (mut changes, now) = (Vec::from(backend.own_change_history().entries), backend.now());
         changes.retain(|it| now.since(it.time) <= DEPARTURE_PERIOD && acl.can_read_node(&it.node));
-        summary.notices.extend(describe_departed_machines(&changes, view));
+        summary.overview.notices.extend(describe_departed_machines(&changes, view));
         changes.retain(|it| now.since(it.time) <= FLAP_PERIOD);
         summary.facts.others.extend(find_flapping_checks(changes, view, acl));
         let networks = backend.dns_settings().external_check_networks;
@@ -123,7 +121,7 @@ impl ClusterSummary {
             self.facts.healthy_voters += usize::from(peer.is_voter && is_healthy);
             let is_full = cluster.reports.iter().any(|it| it.id == peer.id && it.is_disk_full);
             if is_full || (peer.node == *node && cluster.is_disk_full) {
-                self.full_disks.push(peer.node.to_string());
+                self.overview.full_disks.push(peer.node.to_string());
             }
         }
     }
@@ -155,7 +153,8 @@ impl ClusterSummary {
                 ));
             }
         }
-        self.unchecked
+        self.overview
+            .unchecked
             .extend(list_names(older).map(|it| format!("agents of an older version ({it})")));
     }
 }

@@ -18,7 +18,6 @@ use crate::Api;
 use crate::caveats::{CaveatFinder, find_unresolvable_hosts};
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
-use crate::json::overview::OverviewJson;
 use crate::json::service::InstanceJson;
 use crate::json::ui::{
     LostInstanceJson, NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson,
@@ -56,30 +55,22 @@ async fn get_overview(api: Api, call: SharedCall) -> Result<Response, ApiError> 
     let per_kind = per_kind.map(|count| usize::try_from(count).unwrap_or(usize::MAX));
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
         let (backend, cluster) = (&*api.services.backend, api.services.proposer.cluster_status());
-        let summary =
+        let ClusterSummary { facts, lost, mut overview } =
             ClusterSummary::collect(backend, &cluster, &api.options.node, view, &call.acl);
         let settings = backend.dns_settings();
         let evaluator = build_evaluator(&api, &call, &settings);
-        let mut overview = OverviewJson::default();
         if let Some(leader) = cluster.peers.iter().find(|peer| Some(peer.id) == cluster.leader) {
             overview.leader = leader.address.to_string();
             overview
                 .leader_node
                 .extend(call.can_see_node(&leader.node).then(|| leader.node.as_str()));
         }
-        for entry in view.nodes().filter(|entry| call.can_see_node(&entry.node.name)) {
-            overview.add_node_health(entry, backend.now());
-        }
-        for entry in view.services() {
-            let visible = || entry.instances.values().filter(|it| call.can_see_instance(it));
-            let mut health = evaluator.evaluate(entry, visible().map(AsRef::as_ref));
-            summary.lost.add_to(entry.name.folded(), &mut health);
-            overview.add_service_health(health, visible().map(AsRef::as_ref));
-        }
-        for health in summary.lost.vanished_services(view) {
-            overview.add_service_health(health, std::iter::empty());
-        }
-        call.serialize_body(&overview.rank_and_truncate(&summary, per_kind))
+        let nodes = view.nodes().filter(|entry| call.can_see_node(&entry.node.name));
+        let services = evaluator.evaluate_all(view, &lost, |it| call.can_see_instance(it));
+        overview.rank(&facts, nodes.map(|it| it.failing_node_checks(backend.now())), &services);
+        overview.truncate(per_kind);
+        overview.problems.iter_mut().for_each(|it| lost.mark_if_vanished(it));
+        call.serialize_body(&overview)
     })
     .await
 }

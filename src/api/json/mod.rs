@@ -27,8 +27,6 @@ pub(crate) mod agent;
 
 pub(crate) mod ui;
 
-pub(crate) mod overview;
-
 pub(crate) mod object;
 
 pub(crate) mod registration;

@@ -40,7 +40,7 @@ pub enum CheckCause {
 }
 
 /// The fields of a check that can have a marker.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct CheckTexts<'a> {
     pub id: &'a str,
     pub name: &'a str,
@@ -69,12 +69,15 @@ impl<'a> CheckTexts<'a> {
         }
     }
 
-    /// Returns the first non-blank line of the output, or of a maintenance check's notes. Falls back
-    /// to the name.
+    #[must_use]
+    pub fn detail(self) -> &'a str {
+        if is_maintenance_id(self.id) { self.notes } else { self.output }
+    }
+
+    /// Returns the first non-blank line of the detail, or else the name.
     #[must_use]
     pub fn summarize(self) -> &'a str {
-        let text = if is_maintenance_id(self.id) { self.notes } else { self.output };
-        text.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or(self.name)
+        self.detail().lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or(self.name)
     }
 }
 
@@ -132,7 +135,7 @@ impl CheckCause {
         matches!(self, Self::Held | Self::HeldInMaintenance)
     }
 
-    /// Returns whether only a failover excludes the instance, which nobody has planned.
+    /// Returns whether only a failover excludes the instance.
     #[must_use]
     pub fn is_failover(self) -> bool {
         matches!(self, Self::Held | Self::Waiting)

@@ -3,7 +3,7 @@
 
 use lictor_api::{AgentBackend as _, ClusterSummary, Metric};
 use lictor_base::model::report::agent_problem::ProblemSeverity;
-use lictor_base::model::report::severity::{ServiceHealth, ServiceState, rank_problems};
+use lictor_base::model::report::severity::{ServiceHealth, ServiceState};
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::severity::HealthEvaluator;
 use lictor_state::cluster::ClusterStatus;
@@ -15,19 +15,14 @@ use crate::api_backend::RunningAgentHandle;
 pub(crate) fn service_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatus) -> Vec<Metric> {
     let (view, settings, acl) =
         (handle.reader.load(), handle.dns_settings(), Authorizer::allow_all());
-    let summary = ClusterSummary::collect(handle, cluster, &handle.identity.node, &view, &acl);
+    let mut summary = ClusterSummary::collect(handle, cluster, &handle.identity.node, &view, &acl);
     let evaluator =
         HealthEvaluator::new(&settings.selection, settings.only_passing, handle, handle.now());
-    let mut services: Vec<_> = summary.lost.vanished_services(&view).collect();
-    for entry in view.services() {
-        let mut health = evaluator.evaluate(entry, entry.instances.values().map(AsRef::as_ref));
-        summary.lost.add_to(entry.name.folded(), &mut health);
-        services.push(health);
-    }
+    let mut services = evaluator.evaluate_all(&view, &summary.lost, |_| true);
     services.sort_by_key(ServiceHealth::rank);
-    let nodes: Vec<_> =
-        view.nodes().filter_map(|entry| entry.most_severe_node_check(handle.now())).collect();
-    let problems = rank_problems(&summary.facts, &nodes, &services);
+    let nodes = view.nodes().map(|it| it.failing_node_checks(handle.now()));
+    summary.overview.rank(&summary.facts, nodes, &services);
+    let problems = summary.overview.problems;
     let mut gauges = Vec::new();
     for (name, severity) in
         [("critical", ProblemSeverity::Critical), ("warning", ProblemSeverity::Warning)]

@@ -165,6 +165,22 @@ impl<'p> HealthEvaluator<'p> {
         health
     }
 
+    /// Returns the health of every service, including those that have only `lost` instances.
+    pub fn evaluate_all<'a>(
+        &self,
+        view: &'a View,
+        lost: &'a LostInstances,
+        is_visible: impl Fn(&Instance) -> bool,
+    ) -> Vec<ServiceHealth<'a>> {
+        let services = view.services().map(|entry| {
+            let instances = entry.instances.values().map(AsRef::as_ref);
+            let mut health = self.evaluate(entry, instances.filter(|it| is_visible(it)));
+            lost.add_to(entry.name.folded(), &mut health);
+            health
+        });
+        services.chain(lost.vanished_services(view)).filter(|it| 0 < it.instances()).collect()
+    }
+
     /// Returns each instance with the reason why DNS includes or excludes it.
     pub fn verdicts<'a>(
         &'a self,
@@ -212,13 +228,9 @@ impl Instance {
 }
 
 impl NodeEntry {
-    /// Returns the most severe node check, or `None` if all are passing. Maintenance explains any
-    /// failure.
     #[must_use]
-    pub fn most_severe_node_check(&self, now: Now) -> Option<FailingCheck<'_>> {
-        let failing =
-            self.node_checks.iter().filter_map(|check| to_failing_check(check, false, now));
-        failing.min_by_key(FailingCheck::precedence)
+    pub fn failing_node_checks(&self, now: Now) -> Vec<FailingCheck<'_>> {
+        self.node_checks.iter().filter_map(|check| to_failing_check(check, false, now)).collect()
     }
 }
 
@@ -230,7 +242,12 @@ fn to_failing_check(check: &Check, is_starting: bool, now: Now) -> Option<Failin
         Some(_) => check.cause(),
         None => check.cause_at(now),
     };
-    let (node, id, output) = (check.node.as_str(), check.id.as_str(), check.texts().summarize());
-    let (is_node_check, since) = (check.service.is_none(), check.status_since);
-    Some(FailingCheck { node, id, is_node_check, cause, output, since })
+    let (node, is_node_check) = (check.node.as_str(), check.service.is_none());
+    Some(FailingCheck {
+        node,
+        texts: check.texts(),
+        is_node_check,
+        cause,
+        since: check.status_since,
+    })
 }

@@ -223,7 +223,7 @@ pub struct Instance {
 impl Instance {
     /// Returns all checks that determine the instance's health: node checks first, then service
     /// checks.
-    pub fn checks(&self) -> impl Iterator<Item = &Arc<Check>> {
+    pub fn checks(&self) -> impl Iterator<Item = &Arc<Check>> + Clone {
         self.node_checks.iter().chain(&self.service_checks)
     }
 

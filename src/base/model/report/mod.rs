@@ -6,6 +6,7 @@ pub mod consumers;
 pub mod drain;
 pub mod explanation;
 pub mod history;
+pub mod overview;
 pub mod problem_watch;
 pub mod severity;
 pub mod timeline;

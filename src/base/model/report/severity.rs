@@ -4,11 +4,11 @@
 //! API responses. Healthy instances cause no allocation.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::model::cause::CheckCause;
+use crate::model::cause::{CheckCause, CheckTexts};
 use crate::model::check::redacted_first_line;
 use crate::model::health::HealthSeverity;
 use crate::model::report::agent_problem::{AgentProblem, ProblemSeverity, to_safe_line};
@@ -16,8 +16,7 @@ use crate::model::time::Now;
 
 /// Returns all problems, most severe first. `nodes` has the most severe node check of each node
 /// that has a failing one.
-#[must_use]
-pub fn rank_problems(
+pub(super) fn rank_problems(
     cluster: &ClusterFacts,
     nodes: &[FailingCheck<'_>],
     services: &[ServiceHealth<'_>],
@@ -27,11 +26,8 @@ pub fn rank_problems(
     services.sort_by_key(|service| (service.rank(), service.name));
     let mut affected: BTreeMap<&str, Vec<&ServiceHealth<'_>>> = BTreeMap::new();
     for &service in &services {
-        for &node in &service.failed_nodes {
-            let list = affected.entry(node).or_default();
-            if list.last().is_none_or(|last| last.name != service.name) {
-                list.push(service);
-            }
+        for node in service.failed_nodes().collect::<BTreeSet<_>>() {
+            affected.entry(node).or_default().push(service);
         }
     }
     let mut problems = cluster.problems();
@@ -175,11 +171,9 @@ pub struct ClusterFacts {
 #[derive(Clone, Copy, Debug)]
 pub struct FailingCheck<'a> {
     pub node: &'a str,
-    pub id: &'a str,
+    pub texts: CheckTexts<'a>,
     pub is_node_check: bool,
     pub cause: CheckCause,
-    /// The check's output, or the maintenance reason.
-    pub output: &'a str,
     /// When the check entered its status; `Now(0)` if that is unknown.
     pub since: Now,
 }
@@ -210,12 +204,7 @@ pub struct ServiceHealth<'a> {
     /// The number of instances that a failover keeps out of DNS, which count as in maintenance.
     held: usize,
     has_hold: bool,
-    /// The node of each instance that was lost with its node.
-    failed_nodes: Vec<&'a str>,
-    /// The most severe cause, preferring those that no node problem reports.
-    cause: Option<Culprit<'a>>,
-    /// The most severe of all causes, which explains an outage.
-    outage_cause: Option<Culprit<'a>>,
+    pub(super) failing: Vec<FailingInstance<'a>>,
 }
 
 /// The number of instances in each state. Maintenance takes precedence over failing checks.
@@ -228,13 +217,14 @@ pub struct InstanceStates {
     pub maintenance: usize,
 }
 
-/// The instance and the check that best explain the state of a service.
-#[derive(Clone, Copy, Debug)]
-struct Culprit<'a> {
-    /// Whether the problem of the instance's node already reports the check.
-    is_folded: bool,
-    instance: &'a str,
+#[derive(Debug)]
+pub(super) struct FailingInstance<'a> {
+    pub(super) id: &'a str,
+    /// The check that explains the instance's state.
     check: FailingCheck<'a>,
+    pub(super) worst: FailingCheck<'a>,
+    /// Whether the problem of the instance's node already reports `check`.
+    is_folded: bool,
 }
 
 impl<'a> ServiceHealth<'a> {
@@ -248,10 +238,11 @@ impl<'a> ServiceHealth<'a> {
         &mut self,
         id: &'a str,
         is_in_dns: bool,
-        checks: impl Iterator<Item = FailingCheck<'a>>,
+        checks: impl Iterator<Item = FailingCheck<'a>> + Clone,
     ) {
         self.in_dns += usize::from(is_in_dns);
-        let Some(check) = checks.min_by_key(FailingCheck::precedence) else {
+        let worst = checks.clone().min_by_key(|it| (it.status(), it.is_node_check));
+        let Some((check, worst)) = checks.min_by_key(FailingCheck::precedence).zip(worst) else {
             self.states.passing += 1;
             return;
         };
@@ -261,19 +252,8 @@ impl<'a> ServiceHealth<'a> {
         self.held += usize::from(check.cause.is_failover());
         self.has_hold |= check.cause.is_hold();
         self.lost += usize::from(is_critical || is_excluded_warning);
-        if is_critical && check.is_node_check {
-            self.failed_nodes.push(check.node);
-        }
         let is_folded = check.is_node_check && !is_excluded_warning;
-        let cause = Culprit { is_folded, instance: id, check };
-        let key = |it: &Culprit<'_>| (it.is_folded, it.check.cause.severity());
-        if self.cause.is_none_or(|best| key(&cause) < key(&best)) {
-            self.cause = Some(cause);
-        }
-        let key = |it: &Culprit<'_>| (it.check.cause.severity(), it.is_folded);
-        if self.outage_cause.is_none_or(|best| key(&cause) < key(&best)) {
-            self.outage_cause = Some(cause);
-        }
+        self.failing.push(FailingInstance { id, check, worst, is_folded });
     }
 
     #[must_use]
@@ -317,26 +297,28 @@ impl<'a> ServiceHealth<'a> {
         }
     }
 
+    /// Returns the node of each instance that was lost with its node.
+    fn failed_nodes(&self) -> impl Iterator<Item = &'a str> {
+        let checks = self.failing.iter().map(|it| it.check);
+        checks.filter(|it| it.is_node_check && it.cause == CheckCause::Failed).map(|it| it.node)
+    }
+
     /// Returns the service's own problem, or `None` if the problems of its nodes cover it.
     fn problem(&self) -> Option<Problem> {
-        let (kind, cause) = if self.in_dns == 0 || self.is_failing_open {
-            (self.rank().0, self.outage_cause?)
-        } else {
-            let cause = self.cause.filter(|cause| !cause.is_folded)?;
-            let kind = match cause.check.cause.severity() {
-                _ if self.failed_nodes.len() < self.lost => ProblemKind::Degraded,
-                HealthSeverity::Maintenance => ProblemKind::Maintenance,
-                HealthSeverity::Critical | HealthSeverity::Warning | HealthSeverity::Passing => {
-                    ProblemKind::Warning
-                }
-            };
-            (kind, cause)
+        let is_outage = self.in_dns == 0 || self.is_failing_open;
+        let own = self.failing.iter().filter(|it| is_outage || !it.is_folded);
+        let cause = own.min_by_key(|it| (it.check.cause.severity(), it.is_folded))?;
+        let kind = match cause.check.cause.severity() {
+            _ if is_outage => self.rank().0,
+            HealthSeverity::Maintenance => ProblemKind::Maintenance,
+            _ if self.failed_nodes().count() < self.lost => ProblemKind::Degraded,
+            _ => ProblemKind::Warning,
         };
         Some(Problem {
             service: self.name.to_owned(),
             in_dns: Some(self.in_dns),
             instances: Some(self.instances()),
-            service_id: cause.instance.to_owned(),
+            service_id: cause.id.to_owned(),
             failing_open: self.is_failing_open,
             ..Problem::from_check(kind, &cause.check)
         })
@@ -379,7 +361,18 @@ impl<'a> FailingCheck<'a> {
     /// Returns the failure of an instance that has crashed or has a bad address.
     #[must_use]
     pub fn without_check(node: &'a str, output: &'a str, since: Now) -> Self {
-        Self { node, id: "", is_node_check: false, cause: CheckCause::Failed, output, since }
+        let texts = CheckTexts { output, ..CheckTexts::default() };
+        Self { node, texts, is_node_check: false, cause: CheckCause::Failed, since }
+    }
+
+    /// Unlike in the ranking, a check that awaits its first result counts as critical.
+    #[must_use]
+    pub fn status(&self) -> HealthSeverity {
+        if self.cause == CheckCause::Starting {
+            HealthSeverity::Critical
+        } else {
+            self.cause.severity()
+        }
     }
 
     /// Returns the kind of problem that this node check causes.
@@ -427,13 +420,13 @@ impl Problem {
         Self {
             kind,
             node: check.node.to_owned(),
-            check: check.id.to_owned(),
+            check: check.texts.id.to_owned(),
             cause: check.cause,
             output: match check.cause {
                 CheckCause::Starting => STARTING_OUTPUT.to_owned(),
                 // The text of an agent's problem is already bounded, and may end with a command.
-                _ if check.id.is_empty() => check.output.to_owned(),
-                _ => redacted_first_line(check.output),
+                _ if check.texts.id.is_empty() => check.texts.output.to_owned(),
+                _ => redacted_first_line(check.texts.summarize()),
             },
             since: (check.since != Now(0)).then(|| check.since.to_string()),
             ..Self::default()

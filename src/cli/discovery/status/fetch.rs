@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lictor_base::model::cluster::member::Member;
 use lictor_base::model::config::dns::FailOpenReport;
+use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{
     DUPLICATE_CLUSTER_NOTICE, Problem, ProblemKind, describe_overdue_renewal,
 };
@@ -15,7 +16,6 @@ use crate::api::operator::{OperatorHealth, OperatorServerHealth};
 use crate::client::{AgentClient, ApiRequest, decode_json};
 use crate::discovery::status::ERROR_CONTEXT;
 use crate::discovery::status::report::StatusData;
-use crate::discovery::status::summary::StatusSummary;
 use crate::error::CliError;
 
 /// Fetches the summary with at most `per_kind` problems of each kind. Returns `None` if the server
@@ -23,7 +23,7 @@ use crate::error::CliError;
 pub(super) async fn fetch_summary(
     client: &AgentClient,
     per_kind: usize,
-) -> Result<Option<StatusSummary>, CliError> {
+) -> Result<Option<Overview>, CliError> {
     let request = ApiRequest::get(ERROR_CONTEXT, "/v1/internal/ui/overview")
         .with_param("per-kind", Some(per_kind.to_string()));
     let response = client.send(&request).await?;

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::report::severity::ProblemKind;
+use lictor_base::model::report::overview::Overview;
+use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, ProblemKind};
 use serde::de::IgnoredAny;
 
 use crate::api::agent::AgentSelf;
@@ -22,7 +23,6 @@ use crate::discovery::status::fetch::{
 use crate::discovery::status::problems::CheckResult;
 use crate::discovery::status::report::{StatusData, StatusReport};
 use crate::discovery::status::service::{render_headline, render_instances, unknown_service_error};
-use crate::discovery::status::summary::StatusSummary;
 use crate::error::CliError;
 use crate::output::color::Palette;
 use crate::output::table::OutputFormat;
@@ -30,7 +30,7 @@ use crate::output::{Output, terminal};
 
 mod fetch;
 
-mod summary;
+mod notices;
 
 mod report;
 
@@ -132,13 +132,13 @@ fn print_cluster(
 ) -> Result<CheckResult, CliError> {
     let (mut summary, details) = client.block_on(fetch_cluster(client, agent, flags))?;
     let mut notices = summary.notices.clone();
-    summary.add_notices(agent);
+    notices::add_notices(&mut summary, agent);
     client.warn_if_acl_filtered(output);
     let result = CheckResult::from_summary(&summary);
     match details {
         Some(report) if flags.format == OutputFormat::Json => {
             notices.extend(agent.notices().map(|(_, notice)| notice.clone()));
-            let StatusSummary { problems, unchecked, .. } = summary;
+            let Overview { problems, unchecked, .. } = summary;
             output.print_json(&serde_json::json!(StatusReport {
                 notices,
                 problems,
@@ -167,7 +167,7 @@ async fn fetch_cluster(
     client: &AgentClient,
     agent: &AgentSelf,
     flags: &Flags,
-) -> Result<(StatusSummary, Option<StatusReport>), CliError> {
+) -> Result<(Overview, Option<StatusReport>), CliError> {
     let lists_all = flags.all || flags.format == OutputFormat::Json;
     let summary =
         fetch_summary(client, if lists_all { usize::MAX } else { PROBLEMS_PER_KIND }).await?;
@@ -179,15 +179,16 @@ async fn fetch_cluster(
                 data.other_problems =
                     fetch_other_problems(client, flags.client.datacenter.as_deref()).await;
             }
-            let report = build_report(data, flags);
-            (summary.unwrap_or_else(|| StatusSummary::from_report(&report)), Some(report))
+            let mut report = build_report(data, flags);
+            report.summary.unchecked.push(UNCHECKED_AGENTS.to_owned());
+            (summary.unwrap_or_else(|| std::mem::take(&mut report.summary)), Some(report))
         }
     };
     let failing_open = match &details {
         Some(report) => report.failing_open.clone(),
         None => fetch_services_failing_open(client).await?,
     };
-    Ok((StatusSummary { failing_open, ..summary }, details))
+    Ok((Overview { failing_open, ..summary }, details))
 }
 
 fn print_service(
@@ -207,7 +208,7 @@ fn print_service(
             client.block_on(fetch_json_or_default(client, &request))?;
         return Err(unknown_service_error(name, services.keys().map(String::as_str)));
     };
-    let result = if report.problems.iter().any(|it| it.kind == ProblemKind::DuplicateCluster) {
+    let result = if agent.notices().any(|(key, _)| key == DUPLICATE_CLUSTER_NOTICE) {
         // A duplicate cluster does not know the service's other instances.
         CheckResult::critical("cluster duplicate".to_owned())
     } else if service.instances.iter().all(|it| !it.in_dns) && service.has_unplanned_exclusion() {
@@ -241,6 +242,9 @@ fn build_report(data: StatusData, flags: &Flags) -> StatusReport {
 
 /// More than fit on the screen.
 const PROBLEMS_PER_KIND: usize = 20;
+
+const UNCHECKED_AGENTS: &str =
+    "the other agents, because the server does not collect their problems";
 
 /// Prefix of error messages.
 const ERROR_CONTEXT: &str = "Error querying agent";

@@ -1,17 +1,17 @@
 //! Renders the ranked problems, and derives the result of `status -check` from them.
 
 use lictor_base::model::report::agent_problem::ProblemSeverity;
+use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{Problem, ProblemKind, ServiceState};
 
 use crate::discovery::status::render::{NAME_WIDTH_MIN, fit_last_column, truncate};
-use crate::discovery::status::summary::StatusSummary;
 use crate::output::color::Palette;
 use crate::output::table::{render_with_state_column, row};
 
 /// Renders problems as a table without a header, until it has `rows_max` rows. Up to half of the
 /// rows are reserved for failed nodes, which often explain the outages above them.
 pub(super) fn render_problems(
-    StatusSummary { problems, problem_count, service_states, .. }: &StatusSummary,
+    Overview { problems, problem_count, service_states, .. }: &Overview,
     rows_max: usize,
     width: usize,
     palette: Palette,
@@ -71,8 +71,8 @@ impl CheckResult {
         Self { exit_code: 2, detail }
     }
 
-    pub(super) fn from_summary(summary: &StatusSummary) -> Self {
-        let StatusSummary { problems, problem_count, unchecked, .. } = summary;
+    pub(super) fn from_summary(summary: &Overview) -> Self {
+        let Overview { problems, problem_count, unchecked, .. } = summary;
         if problems.is_empty() && summary.node_statuses.total() == 0 {
             // A cluster with a leader has a node, so ACLs hide the catalog and any outage in it.
             return Self::critical("no node is visible; the token needs node:read".to_owned());

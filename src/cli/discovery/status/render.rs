@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
+use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, InstanceStates};
 
 use crate::api::catalog::HealthCheck;
@@ -12,14 +13,13 @@ use crate::discovery::status::problems::render_problems;
 use crate::discovery::status::report::{
     InstanceStatusReport, NodeStatusReport, ServiceStatusReport, StatusReport,
 };
-use crate::discovery::status::summary::StatusSummary;
 use crate::output::color::Palette;
 use crate::output::table::{render_rows, row};
 
 /// Renders the problems, the totals, and as many passing services as fit on the screen. `width` is
 /// the terminal width, if known. `details` disables the limits and adds every failing instance.
 pub(super) fn render_report(
-    summary: &StatusSummary,
+    summary: &Overview,
     details: Option<&StatusReport>,
     width: Option<usize>,
     palette: Palette,
@@ -52,7 +52,7 @@ pub(super) fn render_report(
     sections.join("\n\n")
 }
 
-fn passing_service_rows(summary: &StatusSummary, rows_max: usize) -> Vec<Vec<String>> {
+fn passing_service_rows(summary: &Overview, rows_max: usize) -> Vec<Vec<String>> {
     let listed = summary.passing_services.iter().take(rows_max);
     let mut rows: Vec<_> =
         listed.map(|it| row(&[&it.service, &format!("{0} of {0}", it.instances), ""])).collect();
@@ -68,7 +68,7 @@ fn passing_service_rows(summary: &StatusSummary, rows_max: usize) -> Vec<Vec<Str
 }
 
 /// Renders the leader, the notices, what was not checked, and the numbers of nodes and services.
-fn render_totals(report: &StatusSummary) -> String {
+fn render_totals(report: &Overview) -> String {
     let leader = match (report.leader.as_str(), report.leader_node.as_str()) {
         ("", _) => "none: writes fail, and answers may be stale".to_owned(),
         (address, "") => address.to_owned(),

@@ -9,9 +9,10 @@ use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
 use lictor_base::model::report::caveat::{Caveat, CaveatKind};
+use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{
     AWAITED_AGENT_WARNING, BAD_ADDRESS_OUTPUT, ClusterFacts, FailingCheck, Problem, ServiceHealth,
-    ServiceState, rank_problems,
+    ServiceState,
 };
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};
@@ -36,9 +37,12 @@ pub(super) struct StatusData {
     pub(super) only_passing: Option<bool>,
 }
 
-#[derive(Deserialize, Serialize)]
+#[derive(Default, Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct StatusReport {
+    /// Replaces that of a server which computes none.
+    #[serde(skip)]
+    pub(super) summary: Overview,
     /// The leader's address; empty if there is no leader.
     pub(super) leader: String,
     /// The leader's node name; empty if no node has the leader's address.
@@ -279,13 +283,9 @@ impl StatusReport {
             others: data.other_problems,
         };
         let health: Vec<_> = services.iter().map(|it| it.evaluate(&data.failing_open)).collect();
-        let failing_nodes: Vec<_> = nodes
-            .iter()
-            .filter_map(|it| {
-                it.checks.iter().map(to_failing_check).min_by_key(FailingCheck::precedence)
-            })
-            .collect();
-        let problems = rank_problems(&cluster, &failing_nodes, &health);
+        let checks = nodes.iter().map(|it| it.checks.iter().map(to_failing_check).collect());
+        let mut summary = Overview::default();
+        summary.rank(&cluster, checks, &health);
         let states: Vec<_> = health.into_iter().map(|it| it.state()).collect();
         for (service, state) in services.iter_mut().zip(states) {
             let is_uncertain = matches!(state, ServiceState::Healthy | ServiceState::Maintenance)
@@ -295,18 +295,10 @@ impl StatusReport {
         let full = data.servers.into_iter().filter(|server| server.disk_full);
         let full_disks = full.map(|server| server.name).collect();
         let StatusData { leader, failing_open, .. } = data;
-        let [notices, unchecked] = Default::default();
-        Self {
-            leader,
-            leader_node,
-            full_disks,
-            notices,
-            failing_open,
-            nodes,
-            services,
-            problems,
-            unchecked,
-        }
+        (summary.leader, summary.leader_node) = (leader.clone(), leader_node.clone());
+        summary.full_disks.clone_from(&full_disks);
+        let report = Self { summary, nodes, services, ..Self::default() };
+        Self { leader, leader_node, full_disks, failing_open, ..report }
     }
 
     /// Reduces the output and notes of every check to a one-line summary.
@@ -360,14 +352,8 @@ fn is_in_dns_by_health(checks: &[HealthCheck], is_failing_open: bool) -> bool {
 }
 
 fn to_failing_check(check: &HealthCheck) -> FailingCheck<'_> {
-    FailingCheck {
-        node: &check.node,
-        id: &check.id,
-        is_node_check: check.service_id.is_empty(),
-        cause: check.cause,
-        output: check.one_line_summary(),
-        since: Now(0),
-    }
+    let (texts, is_node_check) = (check.texts(), check.service_id.is_empty());
+    FailingCheck { node: &check.node, texts, is_node_check, cause: check.cause, since: Now(0) }
 }
 
 /// Groups a node's failing checks by service ID. Node-level checks use the empty ID.

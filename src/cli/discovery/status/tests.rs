@@ -9,7 +9,6 @@ use crate::discovery::status::history::parse_period;
 use crate::discovery::status::problems::CheckResult;
 use crate::discovery::status::render::render_report;
 use crate::discovery::status::report::{StatusData, StatusReport};
-use crate::discovery::status::summary::StatusSummary;
 use crate::output::color::Palette;
 
 #[test]
@@ -133,7 +132,7 @@ fn overdue_renewal_of_a_live_agent_is_a_warning() {
         other_problems: select(None),
         ..StatusData::default()
     });
-    let result = CheckResult::from_summary(&summarize(&report));
+    let result = CheckResult::from_summary(&report.summary);
     assert_eq!(result.summary_line(), "WARNING: node late warning");
     expect!["node late    warning  certificate renewal is overdue; expiry: 2030-01-02T03:04:05Z"]
         .assert_eq(render(&report).lines().next().unwrap());
@@ -146,8 +145,9 @@ fn notices_are_problems_if_the_server_does_not_collect_them() {
         "notices": { "serf_lan_udp": "port 8301 is blocked", "containers_0": "no engine" },
     }});
     let data = StatusData { leader: "10.0.0.1:8300".to_owned(), ..StatusData::default() };
-    let mut summary = StatusSummary::from_report(&StatusReport::from_data(data));
-    summary.add_notices(&serde_json::from_value::<AgentSelf>(agent).unwrap());
+    let mut summary = StatusReport::from_data(data).summary;
+    summary.unchecked.push(super::UNCHECKED_AGENTS.to_owned());
+    super::notices::add_notices(&mut summary, &serde_json::from_value::<AgentSelf>(agent).unwrap());
     expect!["WARNING: node n1 warning; not checked: the other agents, because the server does not collect their problems"]
         .assert_eq(&CheckResult::from_summary(&summary).summary_line());
     expect![[r#"
@@ -197,18 +197,14 @@ fn duplicate_cluster_is_critical_and_names_the_command() {
     let leader = "10.0.0.1:8300".to_owned();
     let report =
         StatusReport::from_data(StatusData { leader, is_duplicate: true, ..StatusData::default() });
-    let result = CheckResult::from_summary(&summarize(&report));
+    let result = CheckResult::from_summary(&report.summary);
     assert_eq!(result.summary_line(), "CRITICAL: cluster duplicate");
     let text = render(&report);
     assert!(text.contains("`lictor operator start-over`"), "{text}");
 }
 
-fn summarize(report: &StatusReport) -> StatusSummary {
-    StatusSummary { unchecked: Vec::new(), ..StatusSummary::from_report(report) }
-}
-
 fn render(report: &StatusReport) -> String {
-    render_report(&summarize(report), None, None, Palette::Plain)
+    render_report(&report.summary, None, None, Palette::Plain)
 }
 
 fn render_all(services: &[(&str, Value)]) -> String {
@@ -271,7 +267,7 @@ fn render_status(
         ..StatusData::default()
     };
     let report = StatusReport::from_data(data);
-    render_report(&summarize(&report), all.then_some(&report), width, Palette::Plain)
+    render_report(&report.summary, all.then_some(&report), width, Palette::Plain)
 }
 
 fn check_rendered(
