@@ -10,6 +10,7 @@ use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::maintenance::Maintenance;
 use lictor_base::model::name::{CheckId, NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport};
+use lictor_base::model::report::caveat::LostInstance;
 use lictor_base::model::report::history::{HistoryEntry, HistoryKind, summarize_history};
 use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{
@@ -18,7 +19,7 @@ use lictor_base::model::report::severity::{
 use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::{Authorizer, NamedResource};
 use lictor_state::catalog::View;
-use lictor_state::catalog::severity::{LostInstance, LostInstances};
+use lictor_state::catalog::severity::LostInstances;
 use lictor_state::cluster::ClusterStatus;
 
 use crate::AgentBackend;
@@ -182,7 +183,7 @@ pub(crate) fn find_lost_instances(reports: &[AgentReport], acl: &Authorizer) -> 
                     _ => problem.to_string(),
                 };
                 let (node, since) = (node.clone(), problem.since);
-                lost.insert(LostInstance { node, vanished_from, service, id, cause, since });
+                lost.insert(node, LostInstance { id, service, cause, vanished_from, since });
             }
         }
     }

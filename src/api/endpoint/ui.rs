@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use lictor_base::model::config::dns::DnsSettings;
-use lictor_base::model::name::{NodeName, ServiceName};
-use lictor_base::model::report::caveat::Caveat;
+use lictor_base::model::name::ServiceName;
+use lictor_base::model::report::caveat::NodeDnsState;
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::selection::Verdict;
@@ -19,9 +19,7 @@ use crate::caveats::{CaveatFinder, find_unresolvable_hosts};
 use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
 use crate::json::service::InstanceJson;
-use crate::json::ui::{
-    LostInstanceJson, NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson,
-};
+use crate::json::ui::{NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson};
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
 use crate::read::scan::{Scan, SharedCall};
@@ -86,7 +84,8 @@ async fn list_node_summaries(api: Api, call: SharedCall) -> Result<Response, Api
             let services = entry.services.values().filter(|it| call.can_see_service(&it.name));
             let checks = entry.checks.values().filter(|check| call.can_see_check(check));
             let services: Vec<_> = services.map(|service| &**service).collect();
-            let not_in_dns = states.get(entry.node.name.folded()).map_or(0, |it| it.excluded.len());
+            let state = states.get(entry.node.name.folded());
+            let not_in_dns = state.and_then(|it| it.not_in_dns.as_ref()).map_or(0, Vec::len);
             NodeSummaryJson::new(entry, &services, not_in_dns, checks)
         });
         call.serialize_body(&summaries.collect::<Vec<_>>())
@@ -122,18 +121,12 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
             let visible = evaluator.verdicts(service).filter(|it| call.can_see_instance(it.0));
             for (instance, caveat) in finder.find(&visible.collect::<Vec<_>>()) {
                 let state = states.entry(instance.node.name.folded()).or_default();
-                state.caveats.insert(instance.service.id.as_str(), caveat);
+                state.caveats.insert(instance.service.id.to_string(), caveat);
             }
         }
         let lost = find_lost_instances(&reports, &call.acl);
-        for it in lost.iter().filter(|it| has_dns && is_selected(&it.service)) {
-            let json = LostInstanceJson {
-                id: &it.id,
-                service: it.service.as_str(),
-                output: &it.cause,
-                vanished_from: it.vanished_from.as_ref().map(NodeName::as_str),
-            };
-            states.entry(it.node.folded()).or_default().lost.push(json);
+        for (node, it) in lost.iter().filter(|it| has_dns && is_selected(&it.1.service)) {
+            states.entry(node.folded()).or_default().lost.push(it.clone());
         }
         let dumps = view.nodes().filter_map(|entry| {
             let state = states.remove(entry.node.name.folded());
@@ -142,12 +135,11 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
             }
             let mut dump = build_node_dump(&call, entry, is_selected);
             if has_dns {
-                let NodeDnsState { excluded, standby, lost, caveats } = state.unwrap_or_default();
-                dump.caveats = caveats;
+                dump.dns = state.unwrap_or_default();
+                dump.dns.not_in_dns.get_or_insert_default();
                 let now = api.services.backend.now();
                 let starting = entry.node_checks.iter().filter(|it| it.is_in_first_run(now));
-                dump.starting_checks = starting.map(|it| it.id.as_str()).collect();
-                (dump.not_in_dns, dump.standby, dump.lost) = (Some(excluded), standby, lost);
+                dump.dns.starting_checks = starting.map(|it| it.id.to_string()).collect();
             }
             Some(dump)
         });
@@ -253,30 +245,19 @@ fn build_evaluator<'a>(
     )
 }
 
-/// The instances of one node that are not simply in DNS.
-#[derive(Default)]
-struct NodeDnsState<'a> {
-    excluded: Vec<&'a str>,
-    standby: Vec<&'a str>,
-    lost: Vec<LostInstanceJson<'a>>,
-    caveats: BTreeMap<&'a str, Caveat>,
-}
-
 /// Returns an entry for each node with a readable instance of `services`, by case-folded name.
 fn dns_states_by_node<'a>(
     call: &ReadInputs,
     services: impl Iterator<Item = &'a Arc<ServiceEntry>>,
     evaluator: &'a HealthEvaluator<'a>,
-) -> BTreeMap<&'a str, NodeDnsState<'a>> {
-    let mut states: BTreeMap<_, NodeDnsState<'_>> = BTreeMap::new();
+) -> BTreeMap<&'a str, NodeDnsState> {
+    let mut states: BTreeMap<_, NodeDnsState> = BTreeMap::new();
     for (instance, verdict) in services.flat_map(|entry| evaluator.verdicts(entry)) {
         if call.can_see_instance(instance) {
-            let (state, id) = (
-                states.entry(instance.node.name.folded()).or_default(),
-                instance.service.id.as_str(),
-            );
-            state.excluded.extend((!verdict.is_available()).then_some(id));
-            state.standby.extend((verdict == Verdict::Standby).then_some(id));
+            let state = states.entry(instance.node.name.folded()).or_default();
+            let id = || instance.service.id.to_string();
+            state.not_in_dns.get_or_insert_default().extend((!verdict.is_available()).then(id));
+            state.standby.extend((verdict == Verdict::Standby).then(id));
         }
     }
     states

@@ -9,7 +9,7 @@ use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::Tag;
 use lictor_base::model::node::{Meta, Node};
-use lictor_base::model::report::caveat::Caveat;
+use lictor_base::model::report::caveat::NodeDnsState;
 use lictor_base::model::report::severity::{InstanceStates, ServiceHealth, ServiceState};
 use lictor_base::model::service::{CONSUL_SERVICE, Service};
 use lictor_base::model::time::Now;
@@ -38,32 +38,8 @@ pub(crate) struct NodeDumpJson<'a> {
     services: Vec<ServiceJson<'a>>,
     /// The node's checks, including those of its services.
     checks: Vec<CheckJson<'a>>,
-    /// The IDs of the services that SRV answers exclude. Present only with `?dns`.
-    #[serde(rename = "NotInDNS", skip_serializing_if = "Option::is_none")]
-    pub(crate) not_in_dns: Option<Vec<&'a str>>,
-    /// The IDs of the services that only SRV answers include, because of their priority (`?dns`).
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) standby: Vec<&'a str>,
-    /// The instances that were deregistered because they crashed (`?dns`).
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) lost: Vec<LostInstanceJson<'a>>,
-    /// By service ID.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) caveats: BTreeMap<&'a str, Caveat>,
-    /// The IDs of the node checks that have had no result yet (`?dns`).
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) starting_checks: Vec<&'a str>,
-}
-
-#[derive(Serialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct LostInstanceJson<'a> {
-    #[serde(rename = "ID")]
-    pub(crate) id: &'a str,
-    pub(crate) service: &'a str,
-    pub(crate) output: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) vanished_from: Option<&'a str>,
+    #[serde(flatten)]
+    pub(crate) dns: NodeDnsState,
 }
 
 impl<'a> NodeDumpJson<'a> {
@@ -81,11 +57,7 @@ impl<'a> NodeDumpJson<'a> {
             locality: node.locality.as_deref().map(LocalityJson::new),
             services: services.map(ServiceJson::new).collect(),
             checks: checks.map(CheckJson::new).collect(),
-            not_in_dns: None,
-            standby: Vec::new(),
-            lost: Vec::new(),
-            caveats: BTreeMap::new(),
-            starting_checks: Vec::new(),
+            dns: NodeDnsState::default(),
         }
     }
 }

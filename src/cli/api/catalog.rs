@@ -1,10 +1,10 @@
 //! Defines the nodes, services and health checks of the catalog.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use lictor_base::model::cause::{CheckCause, CheckTexts};
 use lictor_base::model::health::HealthSeverity;
-use lictor_base::model::report::caveat::Caveat;
+use lictor_base::model::report::caveat::NodeDnsState;
 use serde::{Deserialize, Serialize};
 
 /// An element of `/v1/catalog/nodes` or `/v1/catalog/service/NAME`.
@@ -39,32 +39,8 @@ pub(crate) struct NodeInfo {
     pub(crate) address: String,
     pub(crate) services: Option<Vec<AgentService>>,
     pub(crate) checks: Option<Vec<HealthCheck>>,
-    /// The IDs of the services that DNS excludes. Consul and older servers omit the field.
-    #[serde(rename = "NotInDNS")]
-    pub(crate) not_in_dns: Option<Vec<String>>,
-    /// The IDs of the services that only SRV answers include, because of their priority.
-    #[serde(default)]
-    pub(crate) standby: BTreeSet<String>,
-    #[serde(default)]
-    pub(crate) lost: Vec<LostInstance>,
-    /// By service ID.
-    #[serde(default)]
-    pub(crate) caveats: BTreeMap<String, Caveat>,
-    /// The IDs of the node checks that have had no result yet.
-    #[serde(default)]
-    pub(crate) starting_checks: BTreeSet<String>,
-}
-
-/// An instance that was deregistered because it crashed, or the last of a name that is still
-/// requested.
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(crate) struct LostInstance {
-    #[serde(rename = "ID")]
-    pub(crate) id: String,
-    pub(crate) service: String,
-    pub(crate) output: String,
-    pub(crate) vanished_from: Option<String>,
+    #[serde(flatten)]
+    pub(crate) dns: NodeDnsState,
 }
 
 #[derive(Deserialize)]

@@ -9,6 +9,7 @@ use lictor_base::model::check::Check;
 use lictor_base::model::config::dns::SelectionPolicy;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::report::caveat::LostInstance;
 use lictor_base::model::report::severity::{
     BAD_ADDRESS_OUTPUT, FailingCheck, Problem, ServiceHealth,
 };
@@ -64,53 +65,37 @@ impl ServicePhase {
     }
 }
 
-/// An instance that was deregistered because it crashed, as reported by its agent, or the last
-/// instance of a service that is still requested, as reported by a server.
-#[derive(Debug)]
-pub struct LostInstance {
-    /// The reporting agent.
-    pub node: NodeName,
-    /// The node of the instance, if a server reports it.
-    pub vanished_from: Option<NodeName>,
-    pub service: ServiceName,
-    pub id: String,
-    pub cause: String,
-    pub since: Now,
-}
-
-/// Lost instances, by the case-folded name of their service.
+/// Lost instances with their reporting agents, by the case-folded name of their service.
 #[derive(Debug, Default)]
-pub struct LostInstances(BTreeMap<String, Vec<LostInstance>>);
+pub struct LostInstances(BTreeMap<String, Vec<(NodeName, LostInstance)>>);
 
 impl LostInstances {
-    pub fn insert(&mut self, instance: LostInstance) {
+    pub fn insert(&mut self, reporter: NodeName, instance: LostInstance) {
         let lost = self.0.entry(instance.service.folded().to_owned()).or_default();
         // Several servers may report a vanished service, and a crash explains it better.
         if instance.vanished_from.is_none() || lost.is_empty() {
-            lost.retain(|it| it.vanished_from.is_none());
-            lost.push(instance);
+            lost.retain(|(_, it)| it.vanished_from.is_none());
+            lost.push((reporter, instance));
         }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &LostInstance> {
+    pub fn iter(&self) -> impl Iterator<Item = &(NodeName, LostInstance)> {
         self.0.values().flatten()
     }
 
     /// Counts the lost instances of a service as critical.
     pub fn add_to<'a>(&'a self, folded_name: &str, health: &mut ServiceHealth<'a>) {
-        for LostInstance { node, vanished_from, id, cause, since, .. } in
-            self.0.get(folded_name).into_iter().flatten()
-        {
-            let node = vanished_from.as_ref().unwrap_or(node).as_str();
-            let check = FailingCheck::without_check(node, cause, *since);
-            health.add_instance(id, false, std::iter::once(check));
+        for (node, it) in self.0.get(folded_name).into_iter().flatten() {
+            let node = it.vanished_from.as_ref().unwrap_or(node).as_str();
+            let check = FailingCheck::without_check(node, &it.cause, it.since);
+            health.add_instance(&it.id, false, std::iter::once(check));
         }
     }
 
     /// Sets `vanished_from` if the problem's service has lost its last instance.
     pub fn mark_if_vanished(&self, problem: &mut Problem) {
         let lost = self.0.get(&problem.service.to_lowercase()).and_then(|it| it.first());
-        problem.vanished_from = lost.and_then(|it| Some(it.vanished_from.as_ref()?.to_string()));
+        problem.vanished_from = lost.and_then(|it| Some(it.1.vanished_from.as_ref()?.to_string()));
     }
 
     /// Returns the health of the services that are no longer in the catalog.
@@ -119,7 +104,7 @@ impl LostInstances {
         view: &'a View,
     ) -> impl Iterator<Item = ServiceHealth<'a>> {
         self.0.iter().filter(|(name, _)| view.service(name).is_none()).filter_map(|(name, lost)| {
-            let mut health = ServiceHealth::new(lost.first()?.service.as_str(), false);
+            let mut health = ServiceHealth::new(lost.first()?.1.service.as_str(), false);
             self.add_to(name, &mut health);
             Some(health)
         })

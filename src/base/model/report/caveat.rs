@@ -1,6 +1,47 @@
 //! Defines what `status` and the web UI must say about an instance beyond its checks' statuses.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use serde::{Deserialize, Serialize};
+
+use crate::model::name::{NodeName, ServiceName};
+use crate::model::time::Now;
+
+/// The fields that `?dns` adds to a node in `/v1/internal/ui/nodes`. Instances appear by their ID.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct NodeDnsState {
+    /// The instances that SRV answers exclude. Consul and older servers omit the field.
+    #[serde(rename = "NotInDNS", skip_serializing_if = "Option::is_none")]
+    pub not_in_dns: Option<Vec<String>>,
+    /// The instances that only SRV answers include, because of their priority.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub standby: BTreeSet<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<LostInstance>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub caveats: BTreeMap<String, Caveat>,
+    /// The node checks that have had no result yet.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub starting_checks: BTreeSet<String>,
+}
+
+/// An instance that was deregistered because it crashed, as reported by its agent, or the last
+/// instance of a service that is still requested, as reported by a server.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct LostInstance {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub service: ServiceName,
+    #[serde(rename = "Output")]
+    pub cause: String,
+    /// The node of the instance, if a server reports it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vanished_from: Option<NodeName>,
+    #[serde(skip)]
+    pub since: Now,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -8,7 +8,7 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
-use lictor_base::model::report::caveat::{Caveat, CaveatKind};
+use lictor_base::model::report::caveat::{Caveat, CaveatKind, LostInstance, NodeDnsState};
 use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{
     AWAITED_AGENT_WARNING, BAD_ADDRESS_OUTPUT, ClusterFacts, FailingCheck, Problem, ServiceHealth,
@@ -17,7 +17,7 @@ use lictor_base::model::report::severity::{
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};
 
-use crate::api::catalog::{AgentService, HealthCheck, LostInstance, NodeInfo};
+use crate::api::catalog::{AgentService, HealthCheck, NodeInfo};
 use crate::api::operator::OperatorServerHealth;
 
 /// The agent's responses from which the report is built.
@@ -138,21 +138,13 @@ impl InstanceStatusReport {
         self.caveat.as_ref().is_some_and(|it| it.kind == kind)
     }
 
-    fn from_lost(node: &str, LostInstance { id, output, vanished_from, .. }: LostInstance) -> Self {
-        let (status, vanished) = (HealthSeverity::Critical, vanished_from.is_some());
-        let node = vanished_from.unwrap_or_else(|| node.to_owned());
-        let mut check =
-            HealthCheck { status, output, cause: CheckCause::Failed, ..HealthCheck::default() };
+    /// The default status is critical.
+    fn from_lost(node: &str, LostInstance { id, cause, vanished_from, .. }: LostInstance) -> Self {
+        let (vanished, mut check) = (vanished_from.is_some(), HealthCheck::default());
+        let node = vanished_from.map_or_else(|| node.to_owned(), String::from);
         (check.node, check.service_id) = (node.clone(), id.clone());
-        Self {
-            id,
-            node,
-            status,
-            checks: vec![check],
-            crashed: !vanished,
-            vanished,
-            ..Self::default()
-        }
+        (check.cause, check.output) = (CheckCause::Failed, cause);
+        Self { id, node, checks: vec![check], crashed: !vanished, vanished, ..Self::default() }
     }
 
     /// Returns the check that explains the instance's state, and the word for that state.
@@ -192,17 +184,8 @@ impl StatusData {
 
     /// Returns the report of a node, and adds its instances to `by_name`.
     fn split_node(&self, info: NodeInfo, by_name: &mut InstancesByService) -> NodeStatusReport {
-        let NodeInfo {
-            node,
-            address: node_address,
-            services,
-            checks,
-            not_in_dns,
-            standby,
-            lost,
-            mut caveats,
-            starting_checks,
-        } = info;
+        let NodeInfo { node, address: node_address, services, checks, dns } = info;
+        let NodeDnsState { not_in_dns, standby, lost, mut caveats, starting_checks } = dns;
         let mut add = |service: String, instance| {
             by_name.entry(service.to_lowercase()).or_insert((service, Vec::new())).1.push(instance);
         };
@@ -248,7 +231,7 @@ impl StatusData {
             add(service, instance);
         }
         for instance in lost {
-            add(instance.service.clone(), InstanceStatusReport::from_lost(&node, instance));
+            add(instance.service.to_string(), InstanceStatusReport::from_lost(&node, instance));
         }
         NodeStatusReport { node, address: node_address, status, checks: node_checks }
     }

@@ -112,10 +112,10 @@ fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
     let cluster = Some(handle.proposer.cluster_status()).filter(|it| it.leader.is_some())?;
     let (view, acl) = (handle.reader.load_full(), Authorizer::allow_all());
     let summary = ClusterSummary::collect(handle, &cluster, &handle.identity.node, &view, &acl);
-    let lost = summary.lost.iter().map(|it| ServiceEvent {
+    let lost = summary.lost.iter().map(|(node, it)| ServiceEvent {
         kind: if it.vanished_from.is_some() { EventKind::Problem } else { EventKind::Crashed },
         service: Some(it.service.clone()),
-        node: Some(it.vanished_from.as_ref().unwrap_or(&it.node).clone()),
+        node: Some(it.vanished_from.as_ref().unwrap_or(node).clone()),
         id: it.id.clone(),
         // The cause of a vanished name lists clients, which a reader may not be allowed to see.
         action: if it.vanished_from.is_some() {
