@@ -2,43 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use imbl::ordmap::DiffItem;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_state::catalog::timeline::split_difference;
 
 use crate::LocalView;
 use crate::change_log::DefinitionId;
 
+/// A definition before and after a change.
+#[derive(Clone, Copy)]
 pub(super) enum DefinitionChange<'a> {
-    /// A service was added. `checks` is the number of checks added with it.
-    ServiceAdded {
-        service: &'a ServiceDefinition,
-        checks: usize,
-    },
-    /// A service was updated. `fields` names the fields that changed.
-    ServiceUpdated {
-        service: &'a ServiceDefinition,
-        fields: Vec<&'static str>,
-    },
-    /// A service was removed together with its checks.
-    ServiceRemoved(&'a ServiceId),
-    CheckAdded(&'a CheckDefinition),
-    CheckUpdated(&'a CheckDefinition),
-    CheckRemoved(&'a CheckDefinition),
-}
-
-impl DefinitionChange<'_> {
-    /// Returns the service if it was added or renamed.
-    pub(super) fn newly_named_service(&self) -> Option<&ServiceDefinition> {
-        match self {
-            Self::ServiceAdded { service, .. } => Some(service),
-            Self::ServiceUpdated { service, fields } => fields.contains(&"name").then_some(service),
-            Self::ServiceRemoved(_)
-            | Self::CheckAdded(_)
-            | Self::CheckUpdated(_)
-            | Self::CheckRemoved(_) => None,
-        }
-    }
+    /// Also has the number of checks that were added or removed with the service.
+    Service([Option<&'a ServiceDefinition>; 2], usize),
+    Check([Option<&'a CheckDefinition>; 2]),
 }
 
 /// Returns the definition changes between two views. Checks that were added or removed together
@@ -47,62 +22,29 @@ pub(super) fn diff_definitions<'a>(
     before: &'a LocalView,
     after: &'a LocalView,
 ) -> Vec<(DefinitionId, DefinitionChange<'a>)> {
-    let is_new = |id: &ServiceId| !before.services.contains_key(id);
-    let is_removed = |id: &ServiceId| !after.services.contains_key(id);
-    // The number of checks of each newly added service.
-    let mut check_counts: BTreeMap<&ServiceId, usize> = BTreeMap::new();
-    let mut checks = Vec::new();
-    for difference in before.checks.diff(&after.checks) {
-        let (id, change): (&CheckId, _) = match difference {
-            DiffItem::Add(id, check) => {
-                match check.definition.service_id.as_ref().filter(|id| is_new(id)) {
-                    Some(service) => {
-                        *check_counts.entry(service).or_default() += 1;
-                        continue;
-                    }
-                    None => (id, DefinitionChange::CheckAdded(&check.definition)),
-                }
-            }
-            DiffItem::Update { old: (_, old), new: (id, new) } => {
-                if old.definition == new.definition {
-                    continue;
-                }
-                (id, DefinitionChange::CheckUpdated(&new.definition))
-            }
-            DiffItem::Remove(id, check) => {
-                if check.definition.service_id.as_ref().is_some_and(is_removed) {
-                    continue;
-                }
-                (id, DefinitionChange::CheckRemoved(&check.definition))
-            }
-        };
-        checks.push((DefinitionId::Check(id.clone()), change));
+    let (mut services, mut checks, mut counts) = (Vec::new(), Vec::new(), BTreeMap::new());
+    for (id, old, new) in before.checks.diff(&after.checks).map(split_difference) {
+        let [old, new] = [old, new].map(|check| check.map(|it| &*it.definition));
+        if let Some(owner) = old.xor(new).and_then(|it| it.service_id.as_ref())
+            && before.services.contains_key(owner) != after.services.contains_key(owner)
+        {
+            *counts.entry(owner).or_default() += 1;
+        } else if old != new {
+            checks.push((DefinitionId::Check(id.clone()), DefinitionChange::Check([old, new])));
+        }
     }
-    let mut changes = Vec::new();
-    for difference in before.services.diff(&after.services) {
-        let (id, change) = match difference {
-            DiffItem::Add(id, service) => {
-                let (service, checks) =
-                    (&*service.definition, check_counts.remove(id).unwrap_or_default());
-                (id, DefinitionChange::ServiceAdded { service, checks })
-            }
-            DiffItem::Update { old: (_, old), new: (id, new) } => {
-                let fields = changed_fields(&old.definition, &new.definition);
-                if fields.is_empty() {
-                    continue;
-                }
-                (id, DefinitionChange::ServiceUpdated { service: &new.definition, fields })
-            }
-            DiffItem::Remove(id, _) => (id, DefinitionChange::ServiceRemoved(id)),
-        };
-        changes.push((DefinitionId::Service(id.clone()), change));
+    for (id, old, new) in before.services.diff(&after.services).map(split_difference) {
+        let [old, new] = [old, new].map(|service| service.map(|it| &*it.definition));
+        if old.zip(new).is_none_or(|(old, new)| !changed_fields(old, new).is_empty()) {
+            let change = DefinitionChange::Service([old, new], counts.remove(id).unwrap_or(0));
+            services.push((DefinitionId::Service(id.clone()), change));
+        }
     }
-    changes.extend(checks);
-    changes
+    [services, checks].concat()
 }
 
 /// Returns the names of the fields that differ between two service definitions.
-fn changed_fields(before: &ServiceDefinition, after: &ServiceDefinition) -> Vec<&'static str> {
+pub(super) fn changed_fields(before: &ServiceDefinition, after: &ServiceDefinition) -> String {
     let fields = [
         ("name", before.name != after.name),
         ("tags", before.tags != after.tags),
@@ -119,5 +61,5 @@ fn changed_fields(before: &ServiceDefinition, after: &ServiceDefinition) -> Vec<
         ("proxy", before.mesh != after.mesh),
         ("enable_tag_override", before.enable_tag_override != after.enable_tag_override),
     ];
-    fields.into_iter().filter(|(_, is_changed)| *is_changed).map(|(field, _)| field).collect()
+    fields.into_iter().filter(|it| it.1).map(|it| it.0).collect::<Vec<_>>().join(",")
 }

@@ -17,7 +17,7 @@ use lictor_base::model::report::history::ChangeSource;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::repeats::{RepeatSummary, RepeatSuppressor};
 
-use crate::change_log::diff::{DefinitionChange, diff_definitions};
+use crate::change_log::diff::{DefinitionChange, changed_fields, diff_definitions};
 pub use crate::change_log::status::CheckStatusChange;
 use crate::{LocalCheck, LocalView};
 
@@ -45,8 +45,8 @@ impl ChangeLog {
     ) {
         for (subject, change) in diff_definitions(before, after) {
             if self.definitions.record_and_should_log(&subject, now) {
-                log_definition_change(&change, source);
-                if let DefinitionChange::CheckUpdated(check) = change {
+                log_definition_change(change, source);
+                if let DefinitionChange::Check([Some(_), Some(check)]) = change {
                     warn_if_check_id_was_taken(check, before, after);
                 }
             }
@@ -135,64 +135,35 @@ fn warn_if_check_id_was_taken(check: &CheckDefinition, before: &LocalView, after
     }
 }
 
-fn log_definition_change(change: &DefinitionChange<'_>, source: ChangeSource) {
+fn log_definition_change(change: DefinitionChange<'_>, source: ChangeSource) {
     let by = source.as_str();
-    if let Some(service) = change.newly_named_service().filter(|_| source != ChangeSource::File) {
-        warn_about_service_name(service);
-    }
     match change {
-        DefinitionChange::ServiceAdded { service, checks } => {
-            let ServiceDefinition { id, name, port, .. } = service;
-            let (service, name) = (id.as_str(), name.as_str());
-            tracing::info!(service, name, port, checks, by, "Registered service");
-        }
-        DefinitionChange::ServiceUpdated { service, fields } => {
-            let (service, fields) = (service.id.as_str(), fields.join(","));
-            tracing::info!(service, changed = fields, by, "Changed service");
-        }
-        DefinitionChange::ServiceRemoved(id) => {
-            tracing::info!(service = id.as_str(), by, "Removed service");
-        }
-        DefinitionChange::CheckAdded(check) | DefinitionChange::CheckUpdated(check)
-            if is_maintenance_check(check) =>
-        {
-            let reason = maintenance_reason(&check.notes);
-            match service_id_of(check) {
-                Some(service) => {
-                    tracing::info!(service, reason, "Service entered maintenance mode");
-                }
-                None => tracing::info!(reason, "Node entered maintenance mode"),
+        DefinitionChange::Service([old, Some(new)], checks) => {
+            let (service, name) = (new.id.as_str(), new.name.as_str());
+            if source != ChangeSource::File && old.is_none_or(|old| old.name != new.name) {
+                warn_about_service_name(new);
+            }
+            if let Some(old) = old {
+                tracing::info!(service, changed = changed_fields(old, new), by, "Changed service");
+            } else {
+                tracing::info!(service, name, port = new.port, checks, by, "Registered service");
             }
         }
-        DefinitionChange::CheckRemoved(check) if is_maintenance_check(check) => {
-            match service_id_of(check) {
-                Some(service) => tracing::info!(service, "Service left maintenance mode"),
-                None => tracing::info!("Node left maintenance mode"),
+        DefinitionChange::Service([old, None], _) => {
+            tracing::info!(service = old.map(|it| it.id.as_str()), by, "Removed service");
+        }
+        DefinitionChange::Check([old, new]) => {
+            let Some(latest) = new.or(old) else { return };
+            let (check, service) = (latest.id.as_str(), service_id_of(latest));
+            let reason = maintenance_reason(&latest.notes);
+            let owner = if service.is_some() { "Service" } else { "Node" };
+            match (latest.probe == Probe::Maintenance, old, new) {
+                (true, _, None) => tracing::info!(service, "{owner} left maintenance mode"),
+                (true, ..) => tracing::info!(service, reason, "{owner} entered maintenance mode"),
+                (_, None, _) => tracing::info!(check, service, by, "Registered check"),
+                (_, _, None) => tracing::info!(check, service, by, "Removed check"),
+                _ => tracing::info!(check, service, by, "Changed check"),
             }
-        }
-        DefinitionChange::CheckAdded(check) => {
-            tracing::info!(
-                check = check.id.as_str(),
-                service = service_id_of(check),
-                by,
-                "Registered check"
-            );
-        }
-        DefinitionChange::CheckUpdated(check) => {
-            tracing::info!(
-                check = check.id.as_str(),
-                service = service_id_of(check),
-                by,
-                "Changed check"
-            );
-        }
-        DefinitionChange::CheckRemoved(check) => {
-            tracing::info!(
-                check = check.id.as_str(),
-                service = service_id_of(check),
-                by,
-                "Removed check"
-            );
         }
     }
 }
@@ -203,10 +174,6 @@ pub(crate) fn warn_about_service_name(service: &ServiceDefinition) {
     if let Some(warning) = service.name.dns_warning() {
         tracing::warn!(service = service.id.as_str(), "{warning}");
     }
-}
-
-fn is_maintenance_check(check: &CheckDefinition) -> bool {
-    matches!(check.probe, Probe::Maintenance)
 }
 
 fn service_id_of(check: &CheckDefinition) -> Option<&str> {

@@ -200,7 +200,8 @@ impl Tally {
 
 /// Returns the key, the old value and the new value.
 #[expect(clippy::needless_pass_by_value, reason = "it is passed to `Iterator::map`")]
-fn split_difference<'a, K, V>(
+#[must_use]
+pub fn split_difference<'a, K, V>(
     item: DiffItem<'a, 'a, K, Arc<V>>,
 ) -> (&'a K, Option<&'a V>, Option<&'a V>) {
     match item {
