@@ -113,7 +113,7 @@ impl ClusterDiagnostics {
     ) -> (Vec<TimelineExtract>, Vec<NodeName>) {
         let request = DiagnosticsRequest::Timeline(query.clone());
         let (mut all, unreachable) = self.query_all_servers(local_node, &request).await;
-        all.push(self.timeline.extract(&query).await);
+        all.push(self.timeline.extract(query).await);
         (all, unreachable)
     }
 
@@ -180,11 +180,15 @@ fn merge_histories(
             && checks.since < entry.time
             && local_ids.contains(entry.id.as_str())
     };
-    let (mut catalog_entries, mut entries) = (BTreeSet::new(), Vec::<HistoryEntry>::new());
+    let (mut catalog_entries, mut entries) = (BTreeMap::new(), Vec::<HistoryEntry>::new());
     for (number, AgentHistory { catalog, members }) in all.into_iter().enumerate() {
-        catalog_entries.extend(
-            catalog.unwrap_or_default().entries.into_iter().filter(|it| !is_in_local_history(it)),
-        );
+        for it in catalog.into_iter().flat_map(|it| it.entries) {
+            // An older server records the same change with fewer fields.
+            let key = (it.time, it.revision, it.kind, it.node.clone(), it.id.clone());
+            if !is_in_local_history(&it) && catalog_entries.get(&key) < Some(&it) {
+                catalog_entries.insert(key, it);
+            }
+        }
         // Take all member events from the first history. From the others take only the agent's own
         // start event, because other agents do not notice a quick restart.
         // Before the first history's start, they also fill its gaps.
@@ -203,17 +207,7 @@ fn merge_histories(
             .collect();
         entries.extend(added);
     }
-    // An older server records the same entry with fewer fields.
-    let mut catalog_entries = Vec::from_iter(catalog_entries);
-    catalog_entries.dedup_by(|next, kept| {
-        let is_same = kept.time == next.time
-            && *kept == HistoryEntry { is_in_maintenance: false, by: None, ..next.clone() };
-        if is_same {
-            std::mem::swap(kept, next);
-        }
-        is_same
-    });
-    entries.extend(catalog_entries.into_iter().chain(checks.entries));
+    entries.extend(catalog_entries.into_values().chain(checks.entries));
     entries.sort_by_key(|entry| entry.time);
     HistoryLog { since, entries: entries.into(), unsaved: 0 }
 }

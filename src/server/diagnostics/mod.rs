@@ -131,7 +131,7 @@ impl ClusterDiagnostics {
                 Ok(encode_message(&self.local_consumers(&services).ok_or_else(disabled)?))
             }
             DiagnosticsRequest::Timeline(query) => {
-                Ok(encode_message(&self.timeline.extract(&query).await))
+                Ok(encode_message(&self.timeline.extract(query).await))
             }
             DiagnosticsRequest::Dismiss(service, caller, time) => {
                 Ok(encode_message(&self.dismiss(tokens, service, &(&caller).into(), time).await?))

@@ -95,15 +95,7 @@ pub struct HealthRule<'a> {
     pub ignored_checks: &'a [String],
 }
 
-/// The reason why failing open never includes an instance.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FailOpenBar {
-    Maintenance,
-    /// A check has been critical since it was registered, so the instance may still be starting.
-    NeverPassed,
-}
-
-/// The health of a service that fails open. Instances with a [`FailOpenBar`] are not counted.
+/// The health of a service that fails open. Instances that it cannot include are not counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FailOpenCounts {
     pub healthy: usize,
@@ -327,18 +319,16 @@ impl Instance {
             _ if !self.has_usable_address() => Eligibility::Never,
             HealthStatus::Passing => Eligibility::Passing,
             HealthStatus::Warning => Eligibility::Warning,
-            HealthStatus::Critical if self.fail_open_bar().is_none() => Eligibility::Failing,
+            HealthStatus::Critical if self.can_fail_open() => Eligibility::Failing,
             HealthStatus::Critical => Eligibility::Never,
         }
     }
 
-    /// Returns why failing open cannot include this instance, or `None` if it can.
+    /// Failing open never includes an instance that is excluded on purpose, or may still be starting.
     #[must_use]
-    pub fn fail_open_bar(&self) -> Option<FailOpenBar> {
-        if self.checks().any(|check| check.cause().severity() == HealthSeverity::Maintenance) {
-            return Some(FailOpenBar::Maintenance);
-        }
-        self.checks().any(|check| !check.has_passed()).then_some(FailOpenBar::NeverPassed)
+    pub fn can_fail_open(&self) -> bool {
+        self.checks()
+            .all(|it| it.has_passed() && it.cause().severity() != HealthSeverity::Maintenance)
     }
 }
 

@@ -15,9 +15,7 @@ use lictor_base::model::service::KUBERNETES_NAMESPACE_META_KEY;
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
-use lictor_state::catalog::selection::{
-    FailOpenBar, FailOpenCounts, HealthRule, Rank, Selection, Verdict,
-};
+use lictor_state::catalog::selection::{FailOpenCounts, HealthRule, Rank, Selection, Verdict};
 
 use crate::responder::answer::AnswerContext;
 use crate::responder::answer::instances::{InstanceOutcome, ServiceDnsSettings};
@@ -80,14 +78,15 @@ fn explain_service_verdict(
         _ => explainer.describe_why_healthy(instance) + &stale_health_caveat(instance),
     };
     let fail_open = criteria.policy.fail_open.lookup(instance.service.name.folded());
-    let not_failing_open = match (fail_open, instance.fail_open_bar()) {
-        (None, _) | (_, Some(FailOpenBar::Maintenance)) => String::new(),
-        (Some(_), Some(FailOpenBar::NeverPassed)) => {
-            "`fail_open` skips it, because it never passed; ".to_owned()
-        }
-        (Some(percent), None) => {
+    let cause = instance.worst_check().map(|it| it.cause()).unwrap_or_default();
+    let not_failing_open = match fail_open {
+        Some(percent) if instance.can_fail_open() => {
             format!("`fail_open` does not apply, because over {percent}% are healthy; ")
         }
+        Some(_) if !cause.is_planned() && !cause.is_failover() => {
+            "`fail_open` skips it, because it never passed; ".to_owned()
+        }
+        _ => String::new(),
     };
     let rule = selection.verdict(instance);
     let InstanceEvaluation { verdict, reason } = explainer.explain(rule, instance);

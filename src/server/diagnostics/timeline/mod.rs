@@ -112,16 +112,11 @@ impl TimelineRecorder {
         }
     }
 
-    pub(super) async fn extract(&self, query: &TimelineQuery) -> TimelineExtract {
+    pub(super) async fn extract(&self, mut query: TimelineQuery) -> TimelineExtract {
+        query.from = query.from.max(clock::now().before(self.retention));
         let view = self.reader.load_full();
-        let query = TimelineQuery {
-            from: query.from.max(clock::now().before(self.retention)),
-            ..query.clone()
-        };
-        self.update(|state| {
-            state.store.extract(&query, |name| view.service(name.folded()).is_some())
-        })
-        .await
+        self.update(|it| it.store.extract(&query, |name| view.service(name.folded()).is_some()))
+            .await
     }
 
     pub(super) fn recent_changes(&self) -> &ChangeHistory {
@@ -232,9 +227,9 @@ impl TimelineRecorder {
     fn plan_write(&self, state: &mut RecorderState, is_final: bool) -> FileWrite {
         let cutoff = clock::now().before(self.retention);
         let changes = |includes_saved| {
-            let [catalog, members] = [&self.catalog_history, &self.member_history].map(|history| {
-                history.take_unsaved(includes_saved).into_iter().filter(move |it| cutoff <= it.time)
-            });
+            let histories = [&self.catalog_history, &self.member_history];
+            let entries = histories.map(|it| it.take_unsaved(includes_saved).into_iter());
+            let [catalog, members] = entries.map(|all| all.filter(move |it| cutoff <= it.time));
             catalog.map(HistoryRecord::Catalog).chain(members.map(HistoryRecord::Member))
         };
         for record in changes(false) {

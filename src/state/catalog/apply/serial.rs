@@ -73,8 +73,7 @@ impl DnsTables {
         let instance =
             self.services.get(&service.name)?.instances.get(&(node.clone(), id.clone()))?;
         let status = instance.status();
-        (status != HealthStatus::Critical || instance.fail_open_bar().is_none())
-            .then_some((status, service))
+        (status != HealthStatus::Critical || instance.can_fail_open()).then_some((status, service))
     }
 }
 
