@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use imbl::ordmap::DiffItem;
 use lictor_base::model::cluster::event::UserEvent;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
@@ -18,6 +17,7 @@ use lictor_base::problems::ProblemList;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use lictor_base::util::lock::lock;
 use lictor_state::acl::{Authorizer, TokenResolver};
+use lictor_state::catalog::diff::diff_maps;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -422,13 +422,10 @@ impl Agent {
     /// is new. Returns the generation that contains their results.
     async fn wait_for_first_runs(&self, before: &LocalView, wait_max: Duration) -> Generation {
         let after = self.local();
-        let changed = before.checks.diff(&after.checks).filter_map(|difference| match difference {
-            DiffItem::Add(id, check) | DiffItem::Update { new: (id, check), .. } => {
-                let owner = check.definition.service_id.as_ref();
-                let is_existing = owner.is_none_or(|id| before.services.contains_key(id));
-                (is_existing && is_evaluated_by_agent(&check.definition)).then_some(id)
-            }
-            DiffItem::Remove(..) => None,
+        let changed = diff_maps(&before.checks, &after.checks).filter_map(|(id, _, new)| {
+            let owner = new?.definition.service_id.as_ref();
+            let is_existing = owner.is_none_or(|id| before.services.contains_key(id));
+            (is_existing && is_evaluated_by_agent(&new?.definition)).then_some(id)
         });
         let changed: Vec<&CheckId> = changed.collect();
         let runs = self.wait_while(&changed, |it| {

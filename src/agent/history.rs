@@ -3,7 +3,6 @@
 //! The agent records them itself, because the catalog misses status changes while no server is
 //! reachable.
 
-use imbl::ordmap::DiffItem;
 use lictor_base::model::check::{
     CONTAINER_CHECK_PREFIX, maintenance_check_ids, redacted_first_line,
 };
@@ -11,37 +10,33 @@ use lictor_base::model::definition::Probe;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::history::{HistoryEntry, HistoryKind};
 use lictor_base::model::time::Now;
+use lictor_state::catalog::diff::diff_maps;
 
 use crate::LocalView;
 
-pub(crate) fn build_status_change_entries(
+pub(crate) fn build_status_change_entries<'a>(
     node: &NodeName,
-    before: &LocalView,
-    after: &LocalView,
+    before: &'a LocalView,
+    after: &'a LocalView,
     time: Now,
 ) -> impl Iterator<Item = HistoryEntry> {
-    before.checks.diff(&after.checks).filter_map(move |difference| {
-        let DiffItem::Update { old: (_, old), new: (id, new) } = difference else { return None };
+    diff_maps(&before.checks, &after.checks).filter_map(move |(id, old, new)| {
+        let (_, new) = old.zip(new).filter(|(old, new)| old.status != new.status)?;
         let service = new.definition.service_id.as_ref().and_then(|id| after.services.get(id));
-        let entry = (old.status != new.status).then(|| HistoryEntry {
+        let exists =
+            |id: &str| after.checks.contains_key(id) || after.cluster_maintenance.contains_key(id);
+        let owner = new.definition.service_id.as_ref();
+        let entry = HistoryEntry {
             time,
             kind: HistoryKind::Check,
             service: service.map(|service| service.definition.name.clone()),
             id: id.to_string(),
             output: redacted_first_line(&new.output),
-            is_in_maintenance: maintenance_check_ids(new.definition.service_id.as_ref()).any(
-                |id| {
-                    after.checks.contains_key(id.as_str())
-                        || after.cluster_maintenance.contains_key(id.as_str())
-                },
-            ),
+            is_in_maintenance: maintenance_check_ids(owner).any(|id| exists(&id)),
             ..HistoryEntry::for_node(node, new.status.as_str())
-        })?;
-        let container = service.and_then(|it| {
-            after
-                .checks
-                .get(format!("{CONTAINER_CHECK_PREFIX}{}", it.definition.id.folded()).as_str())
-        });
+        };
+        let container = owner.map(|id| format!("{CONTAINER_CHECK_PREFIX}{}", id.folded()));
+        let container = container.and_then(|id| after.checks.get(id.as_str()));
         Some(match container.filter(|it| it.definition.probe == Probe::Container) {
             Some(container) => entry.in_container(&container.output, new.has_passed_before),
             None => entry,

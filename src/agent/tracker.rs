@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use lictor_base::model::definition::CheckDefinition;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
+use lictor_state::catalog::diff::diff_maps;
 use tokio_util::sync::CancellationToken;
 
 use crate::damping::FlapDamper;
@@ -62,15 +62,12 @@ impl CheckTracker {
     /// checks and cancels their runs.
     pub(crate) fn reconcile_with_local_view(&mut self, local: &LocalView, now: Now) {
         let before = std::mem::replace(&mut self.tracked, local.checks.clone());
-        for difference in before.diff(&local.checks) {
-            match difference {
-                DiffItem::Add(id, check) | DiffItem::Update { new: (id, check), .. } => {
-                    self.start_tracking_check(id, check, now);
-                }
-                DiffItem::Remove(id, _) => {
-                    self.schedule.remove(id);
-                    self.stop_tracking_check(id);
-                }
+        for (id, _, new) in diff_maps(&before, &local.checks) {
+            if let Some(check) = new {
+                self.start_tracking_check(id, check, now);
+            } else {
+                self.schedule.remove(id);
+                self.stop_tracking_check(id);
             }
         }
     }

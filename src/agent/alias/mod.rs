@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::ALIASED_NODES_MAX;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_state::acl::{Authorizer, TokenError};
 use lictor_state::catalog::View;
+use lictor_state::catalog::diff::diff_maps;
 
 use crate::alias::tokens::AliasPermissions;
 pub(crate) use crate::alias::tokens::AliasTokens;
@@ -56,12 +56,7 @@ impl AliasIndex {
     /// Updates the index with the checks that changed since the previous call.
     pub(crate) fn reindex_changed_checks(&mut self, local: &LocalView) {
         let before = std::mem::replace(&mut self.indexed, local.checks.clone());
-        for difference in before.diff(&local.checks) {
-            let (old, new) = match difference {
-                DiffItem::Add(_, new) => (None, Some(new)),
-                DiffItem::Update { old: (_, old), new: (_, new) } => (Some(old), Some(new)),
-                DiffItem::Remove(_, old) => (Some(old), None),
-            };
+        for (_, old, new) in diff_maps(&before, &local.checks) {
             old.inspect(|check| self.remove(check));
             new.inspect(|check| self.insert(check));
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_state::catalog::timeline::split_difference;
+use lictor_state::catalog::diff::diff_maps;
 
 use crate::LocalView;
 use crate::change_log::DefinitionId;
@@ -23,7 +23,7 @@ pub(super) fn diff_definitions<'a>(
     after: &'a LocalView,
 ) -> Vec<(DefinitionId, DefinitionChange<'a>)> {
     let (mut services, mut checks, mut counts) = (Vec::new(), Vec::new(), BTreeMap::new());
-    for (id, old, new) in before.checks.diff(&after.checks).map(split_difference) {
+    for (id, old, new) in diff_maps(&before.checks, &after.checks) {
         let [old, new] = [old, new].map(|check| check.map(|it| &*it.definition));
         if let Some(owner) = old.xor(new).and_then(|it| it.service_id.as_ref())
             && before.services.contains_key(owner) != after.services.contains_key(owner)
@@ -33,7 +33,7 @@ pub(super) fn diff_definitions<'a>(
             checks.push((DefinitionId::Check(id.clone()), DefinitionChange::Check([old, new])));
         }
     }
-    for (id, old, new) in before.services.diff(&after.services).map(split_difference) {
+    for (id, old, new) in diff_maps(&before.services, &after.services) {
         let [old, new] = [old, new].map(|service| service.map(|it| &*it.definition));
         if old.zip(new).is_none_or(|(old, new)| !changed_fields(old, new).is_empty()) {
             let change = DefinitionChange::Service([old, new], counts.remove(id).unwrap_or(0));

@@ -19,12 +19,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
+use lictor_state::catalog::diff::diff_maps;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -172,12 +172,7 @@ impl AgentStore {
         let Some(root) = self.root.clone() else { return Ok(Vec::new()) };
         let dir = definitions_dir(&root);
         let mut writes = Vec::new();
-        for difference in before.services.diff(&after.services) {
-            let (id, old, new) = match difference {
-                DiffItem::Add(id, new) => (id, None, Some(new)),
-                DiffItem::Update { old: (_, old), new: (id, new) } => (id, Some(old), Some(new)),
-                DiffItem::Remove(id, old) => (id, Some(old), None),
-            };
+        for (id, old, new) in diff_maps(&before.services, &after.services) {
             let is_persisted = |service: &&LocalService| service.origin == DefinitionSource::Http;
             let (old, new) = (old.filter(is_persisted), new.filter(is_persisted));
             if let Some(new) = new
@@ -190,12 +185,7 @@ impl AgentStore {
                 writes.extend(self.plan_file_removal(&dir, &PersistedId::Service(id.clone())));
             }
         }
-        for difference in before.checks.diff(&after.checks) {
-            let (id, old, new) = match difference {
-                DiffItem::Add(id, new) => (id, None, Some(new)),
-                DiffItem::Update { old: (_, old), new: (id, new) } => (id, Some(old), Some(new)),
-                DiffItem::Remove(id, old) => (id, Some(old), None),
-            };
+        for (id, old, new) in diff_maps(&before.checks, &after.checks) {
             let is_persisted = |check: &&Arc<LocalCheck>| check.origin == DefinitionSource::Http;
             let (old, new) = (old.filter(is_persisted), new.filter(is_persisted));
             if let Some(new) = new

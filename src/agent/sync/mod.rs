@@ -42,7 +42,6 @@ pub(crate) mod refusals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use imbl::ordmap::DiffItem;
 use lictor_base::model::check::Check;
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::health::HealthStatus;
@@ -54,6 +53,7 @@ use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
+use lictor_state::catalog::diff::diff_maps;
 use lictor_state::catalog::fields::VersionedField;
 use lictor_state::catalog::state::NodeEntry;
 
@@ -135,16 +135,21 @@ impl SyncScope {
         after: (&NodeEntry, &LocalView),
     ) -> Self {
         let mut scope = Self::default();
-        scope.services.extend(before.0.services.diff(&after.0.services).map(key_of_diff_item));
-        scope.services.extend(before.1.services.diff(&after.1.services).map(key_of_diff_item));
-        scope.checks.extend(before.0.checks.diff(&after.0.checks).map(key_of_diff_item));
-        scope.checks.extend(before.1.checks.diff(&after.1.checks).map(key_of_diff_item));
+        scope
+            .services
+            .extend(diff_maps(&before.0.services, &after.0.services).map(|it| it.0.clone()));
+        scope
+            .services
+            .extend(diff_maps(&before.1.services, &after.1.services).map(|it| it.0.clone()));
+        scope.checks.extend(diff_maps(&before.0.checks, &after.0.checks).map(|it| it.0.clone()));
+        scope.checks.extend(diff_maps(&before.1.checks, &after.1.checks).map(|it| it.0.clone()));
         scope
     }
 
     /// Marks the services that differ between two local views as re-registered.
     pub(crate) fn mark_reregistered_services(&mut self, before: &LocalView, after: &LocalView) {
-        self.reregistered.extend(before.services.diff(&after.services).map(key_of_diff_item));
+        self.reregistered
+            .extend(diff_maps(&before.services, &after.services).map(|it| it.0.clone()));
     }
 
     /// Marks a service of `self` as re-registered on this agent if `scope` marks it so. If its
@@ -216,15 +221,6 @@ impl SyncScope {
 
     pub(crate) fn checks(&self) -> &BTreeSet<CheckId> {
         &self.checks
-    }
-}
-
-#[expect(clippy::needless_pass_by_value, reason = "`map` passes the item by value")]
-fn key_of_diff_item<K: Clone, V>(diff: DiffItem<'_, '_, K, V>) -> K {
-    match diff {
-        DiffItem::Add(key, _)
-        | DiffItem::Update { new: (key, _), .. }
-        | DiffItem::Remove(key, _) => key.clone(),
     }
 }
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use lictor_base::model::check::{Check, maintenance_check_ids};
 use lictor_base::model::definition::Probe;
 use lictor_base::model::health::HealthStatus::Critical;
@@ -15,6 +14,7 @@ use lictor_base::model::limits::OLD_RESULT_TIME;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::process::wall_time;
+use lictor_state::catalog::diff::diff_maps;
 
 use crate::LocalView;
 use crate::lifecycle::{Lifecycle, Phase, StartEvent, is_evaluated_by_agent, result_lifetime};
@@ -103,15 +103,12 @@ impl AgentTask {
         let guards = LazyCell::new(|| find_primary_guards(&after));
         let failing = LazyCell::new(|| find_failing_owners(before));
         let mut ended = CheckOwners::new();
-        for difference in before.checks.diff(&after.checks) {
-            let (old, new) = match difference {
-                DiffItem::Add(_, new) => (None, &new.definition),
-                DiffItem::Update { old, new } => (Some(&old.1.definition), &new.1.definition),
-                DiffItem::Remove(_, old) => {
-                    let is_maintenance = old.definition.probe == Probe::Maintenance;
-                    ended.extend(is_maintenance.then(|| old.definition.service_id.clone()));
-                    continue;
-                }
+        for (_, old, new) in diff_maps(&before.checks, &after.checks) {
+            let [old, new] = [old, new].map(|check| check.map(|it| &it.definition));
+            let Some(new) = new else {
+                let maintenance = old.filter(|it| it.probe == Probe::Maintenance);
+                ended.extend(maintenance.map(|it| it.service_id.clone()));
+                continue;
             };
             if old.is_some_and(|old| Arc::ptr_eq(old, new)) || !is_evaluated_by_agent(new) {
                 continue;
@@ -143,16 +140,11 @@ impl AgentTask {
     }
 
     fn record_new_addresses(&mut self, before: &LocalView, now: Now) {
-        for difference in before.services.diff(&self.local.services) {
-            let (id, is_move) = match difference {
-                DiffItem::Add(id, _) => (id, false),
-                DiffItem::Update { old, new } if old.1.endpoint() != new.1.endpoint() => {
-                    (new.0, true)
-                }
-                DiffItem::Update { .. } | DiffItem::Remove(..) => continue,
-            };
-            let until = now.after(ESTABLISHED_AFTER);
-            self.new_addresses.insert(id.clone(), NewAddress { until, is_move });
+        for (id, old, new) in diff_maps(&before.services, &self.local.services) {
+            if new.is_some_and(|new| old.is_none_or(|old| old.endpoint() != new.endpoint())) {
+                let (until, is_move) = (now.after(ESTABLISHED_AFTER), old.is_some());
+                self.new_addresses.insert(id.clone(), NewAddress { until, is_move });
+            }
         }
     }
 
@@ -174,15 +166,13 @@ impl AgentTask {
     /// Starts the checks whose cluster maintenance has ended, and returns whether any has.
     pub(super) fn refresh_cluster_maintenance(&mut self) -> bool {
         let current = self.load_cluster_maintenance();
-        let differences = self.local.cluster_maintenance.diff(&current);
-        let ended = differences.filter_map(|difference| match difference {
-            DiffItem::Add(_, check) | DiffItem::Update { new: (_, check), .. } => {
-                check.is_ending_maintenance().then_some(check)
-            }
+        let differences = diff_maps(&self.local.cluster_maintenance, &current);
+        let ended = differences.filter_map(|(id, old, new)| match new {
+            Some(check) => check.is_ending_maintenance().then_some(check),
             // The servers remove a node's check themselves, and older ones also an instance's.
-            DiffItem::Remove(id, check) => (check.is_cluster_maintenance()
-                && !self.local.checks.contains_key(id))
-            .then_some(check),
+            None => {
+                old.filter(|it| it.is_cluster_maintenance() && !self.local.checks.contains_key(id))
+            }
         });
         let ended: CheckOwners = ended.map(|it| Some(it.service.as_ref()?.id.clone())).collect();
         self.local.cluster_maintenance = current;

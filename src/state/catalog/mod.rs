@@ -71,6 +71,7 @@ mod legacy;
 
 mod acl;
 
+pub mod diff;
 mod edit;
 
 mod edit_locks;

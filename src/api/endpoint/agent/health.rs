@@ -3,7 +3,7 @@
 
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use lictor_base::model::check::is_maintenance_id;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{ServiceId, ServiceName};
 
@@ -101,7 +101,7 @@ fn evaluate_service_health<'a>(
         local.checks.values().filter(|c| applies(c.definition.service_id.as_ref())).collect();
     let in_maintenance = checks.iter().any(|check| {
         let id = check.definition.id.as_str();
-        id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX)
+        is_maintenance_id(id)
     });
     let aggregated = if in_maintenance {
         AggregatedStatus::Maintenance

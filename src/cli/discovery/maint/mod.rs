@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, is_maintenance_id};
 use lictor_base::model::maintenance::MaintenanceKind;
 use lictor_base::model::time::parse_duration;
 use lictor_base::util::terminal::quote_for_shell;
@@ -268,7 +268,7 @@ fn suggest_service_ids(client: &AgentClient, name: &str, error: CliError) -> Cli
 fn print_maintenance_status(client: &AgentClient, output: &mut Output) -> Result<(), CliError> {
     let request = ApiRequest::get("Error querying Consul agent", "/v1/agent/checks");
     let mut checks: BTreeMap<String, HealthCheck<Option<String>>> = client.fetch_json(&request)?;
-    checks.retain(|id, _| id == NODE_MAINTENANCE || id.starts_with(SERVICE_MAINTENANCE_PREFIX));
+    checks.retain(|id, _| is_maintenance_id(id));
     if checks.is_empty() {
         return Ok(());
     }

@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 use hickory_proto::rr::RecordType;
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use lictor_base::model::config::dns::SoaTimers;
 use lictor_base::model::zone_update::ZoneRecord;
 use lictor_state::catalog::View;
+use lictor_state::catalog::diff::diff_maps;
 use lictor_state::catalog::zones::DynamicZone;
 
 use crate::responder::ResponderConfig;
@@ -83,10 +83,7 @@ impl ServedZones {
             return ServedZonesChange::Rebuilt;
         };
         let mut updated = Vec::new();
-        for difference in before.stored.diff(stored) {
-            let (DiffItem::Add(apex, _)
-            | DiffItem::Update { new: (apex, _), .. }
-            | DiffItem::Remove(apex, _)) = difference;
+        for (apex, ..) in diff_maps(&before.stored, stored) {
             if config.primary.zones.contains(apex)
                 && let Some(zone) = self.sync_dynamic_zone(apex, view, config)
             {
@@ -165,15 +162,9 @@ fn is_dynamic_zone(apex: &str, config: &ResponderConfig) -> bool {
 impl ZoneCopy {
     fn apply_catalog_changes(&mut self, current: DynamicZone) {
         let zone = Arc::make_mut(&mut self.zone);
-        for difference in self.source.names.diff(&current.names) {
-            let (name, records): (_, &[_]) = match difference {
-                DiffItem::Add(name, records) | DiffItem::Update { new: (name, records), .. } => {
-                    (name, records)
-                }
-                DiffItem::Remove(name, _) => (name, &[]),
-            };
+        for (name, _, records) in diff_maps(&self.source.names, &current.names) {
             if let Some(name) = parse_zone_name(name) {
-                zone.replace_records(&name, records);
+                zone.replace_records(&name, records.map_or(&[], AsRef::as_ref));
             }
         }
         self.source = current;

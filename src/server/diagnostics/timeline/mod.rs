@@ -138,12 +138,9 @@ impl TimelineRecorder {
         .await
     }
 
-    pub(super) async fn find_dismissals(
-        &self,
-        services: &BTreeSet<ServiceName>,
-    ) -> Vec<ServiceEvent> {
-        self.update(|state| {
-            services.iter().filter_map(|it| state.store.find_dismissal(it)).cloned().collect()
+    pub(super) async fn find_dismissals(&self, names: &BTreeSet<ServiceName>) -> Vec<ServiceEvent> {
+        self.update(|it| {
+            names.iter().filter_map(|name| it.store.find_dismissal(name)).cloned().collect()
         })
         .await
     }

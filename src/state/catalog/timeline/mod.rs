@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::{Priority, Revision};
@@ -22,6 +21,7 @@ use lictor_base::model::report::timeline::{
 
 use self::cause::{describe_change, find_cause};
 pub use self::rows::RowChange;
+use crate::catalog::diff::diff_rows;
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
 
 /// The nodes and services after one command.
@@ -85,7 +85,7 @@ impl EventDeriver {
         let before = std::mem::replace(&mut self.previous, version.clone());
         let is_restore = before.restored != version.restored;
         let mut events = Vec::new();
-        for (name, old, new) in before.services.diff(&version.services).map(split_difference) {
+        for (name, old, new) in diff_rows(&before.services, &version.services) {
             let tally = self.tallies.entry(name.clone()).or_default();
             let listed = tally.record_changes(name, [old, new], version);
             if new.is_none() {
@@ -133,7 +133,7 @@ impl Tally {
         let [before, after] =
             entries.map(|it| it.map(|it| it.instances.clone()).unwrap_or_default());
         let (mut events, mut omitted) = (Vec::new(), 0_usize);
-        for (key, old, new) in before.diff(&after).map(split_difference) {
+        for (key, old, new) in diff_rows(&before, &after) {
             self.count(old, -1);
             self.count(new, 1);
             let ended_by = self.ended_by.remove(key);
@@ -195,19 +195,6 @@ impl Tally {
             }
             _ => {}
         }
-    }
-}
-
-/// Returns the key, the old value and the new value.
-#[expect(clippy::needless_pass_by_value, reason = "it is passed to `Iterator::map`")]
-#[must_use]
-pub fn split_difference<'a, K, V>(
-    item: DiffItem<'a, 'a, K, Arc<V>>,
-) -> (&'a K, Option<&'a V>, Option<&'a V>) {
-    match item {
-        DiffItem::Add(key, new) => (key, None, Some(new)),
-        DiffItem::Update { old: (_, old), new: (key, new) } => (key, Some(old), Some(new)),
-        DiffItem::Remove(key, old) => (key, Some(old), None),
     }
 }
 

@@ -9,8 +9,9 @@ use lictor_base::model::node::Node;
 use lictor_base::model::report::history::{HistoryEntry, HistoryKind};
 use lictor_base::model::service::Service;
 
+use crate::catalog::diff::diff_rows;
 use crate::catalog::state::NodeEntry;
-use crate::catalog::timeline::{CatalogVersion, split_difference};
+use crate::catalog::timeline::CatalogVersion;
 
 /// A row before and after a command.
 #[derive(Clone, Copy)]
@@ -31,7 +32,7 @@ impl CatalogVersion {
         if self.is_replayed || before.restored != self.restored {
             return;
         }
-        for (_, old, new) in before.nodes.diff(&self.nodes).map(split_difference) {
+        for (_, old, new) in diff_rows(&before.nodes, &self.nodes) {
             let Some(node) = new.or(old) else { continue };
             let [before, after] = [old, new].map(|entry| entry.map(|it| &*it.node));
             if before.map(|it| &it.address) != after.map(|it| &it.address) {
@@ -40,10 +41,10 @@ impl CatalogVersion {
             let [before, after] = [old, new].map(|entry| {
                 entry.map(|it| (it.services.clone(), it.checks.clone())).unwrap_or_default()
             });
-            for (_, old, new) in before.0.diff(&after.0).map(split_difference) {
+            for (_, old, new) in diff_rows(&before.0, &after.0) {
                 visit(node, RowChange::Service(old, new));
             }
-            for (_, old, check) in before.1.diff(&after.1).map(split_difference) {
+            for (_, old, check) in diff_rows(&before.1, &after.1) {
                 // A maintenance or a hold does not end because its check is removed with its owner.
                 let owner = check.or(old).and_then(|it| it.service.as_ref());
                 if owner.map_or(new.is_some(), |it| after.0.contains_key(&it.id)) {
