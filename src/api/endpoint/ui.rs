@@ -237,12 +237,8 @@ fn build_evaluator<'a>(
     call: &'a ReadInputs,
     settings: &'a DnsSettings,
 ) -> HealthEvaluator<'a> {
-    HealthEvaluator::new(
-        call.selection_policy(settings),
-        call.is_only_passing(settings),
-        &*api.services.backend,
-        api.services.backend.now(),
-    )
+    let (backend, policy) = (&*api.services.backend, call.selection_policy(settings));
+    HealthEvaluator::new(policy, call.is_only_passing(settings), backend, backend.now())
 }
 
 /// Returns an entry for each node with a readable instance of `services`, by case-folded name.

@@ -79,7 +79,7 @@ pub(crate) struct HealthCheck<S = HealthSeverity> {
     pub(crate) service_id: String,
     #[serde(rename = "Type", default, skip_serializing)]
     pub(crate) kind: String,
-    #[serde(default, skip_serializing_if = "CheckCause::is_plain")]
+    #[serde(default)]
     pub(crate) cause: CheckCause,
 }
 

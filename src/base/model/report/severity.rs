@@ -23,7 +23,7 @@ pub(super) fn rank_problems(
 ) -> Vec<Problem> {
     let mut services: Vec<_> =
         services.iter().filter(|it| it.state() != ServiceState::Healthy).collect();
-    services.sort_by_key(|service| (service.rank(), service.name));
+    services.sort_by_cached_key(|service| (service.rank(), service.name));
     let mut affected: BTreeMap<&str, Vec<&ServiceHealth<'_>>> = BTreeMap::new();
     for &service in &services {
         for node in service.failed_nodes().collect::<BTreeSet<_>>() {
@@ -201,9 +201,6 @@ pub struct ServiceHealth<'a> {
     pub states: InstanceStates,
     /// The number of instances outside maintenance that are critical or excluded from DNS.
     lost: usize,
-    /// The number of instances that a failover keeps out of DNS, which count as in maintenance.
-    held: usize,
-    has_hold: bool,
     pub(super) failing: Vec<FailingInstance<'a>>,
 }
 
@@ -249,8 +246,6 @@ impl<'a> ServiceHealth<'a> {
         let is_critical = check.cause.severity() == HealthSeverity::Critical;
         let is_excluded_warning = check.cause.severity() == HealthSeverity::Warning && !is_in_dns;
         self.states.add(check.cause.severity(), 1);
-        self.held += usize::from(check.cause.is_failover());
-        self.has_hold |= check.cause.is_hold();
         self.lost += usize::from(is_critical || is_excluded_warning);
         let is_folded = check.is_node_check && !is_excluded_warning;
         self.failing.push(FailingInstance { id, check, worst, is_folded });
@@ -269,11 +264,12 @@ impl<'a> ServiceHealth<'a> {
 
     #[must_use]
     pub fn state(&self) -> ServiceState {
-        if (0 < self.lost || self.instances().max(1) == self.held) && self.in_dns == 0 {
+        let causes = || self.failing.iter().map(|it| it.check.cause);
+        if (0 < self.lost || causes().all(CheckCause::is_failover)) && self.in_dns == 0 {
             ServiceState::Down
         } else if 0 < self.lost || self.is_failing_open {
             ServiceState::Degraded
-        } else if 0 < self.states.warning || self.has_hold {
+        } else if 0 < self.states.warning || causes().any(CheckCause::is_hold) {
             ServiceState::Warning
         } else if 0 < self.states.maintenance {
             ServiceState::Maintenance

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::config::dns::FailOpenReport;
-use lictor_base::model::health::HealthSeverity;
+use lictor_base::model::health::{Eligibility, HealthSeverity};
 use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
 use lictor_base::model::report::caveat::{Caveat, CaveatKind, LostInstance, NodeDnsState};
 use lictor_base::model::report::overview::Overview;
@@ -149,17 +149,8 @@ impl InstanceStatusReport {
 
     /// Returns the check that explains the instance's state, and the word for that state.
     pub(super) fn explain(&self) -> (Option<&HealthCheck>, &'static str) {
-        let check = self.checks.iter().min_by_key(|it| {
-            (
-                it.status != HealthSeverity::Maintenance,
-                !it.cause.is_hold(),
-                it.cause == CheckCause::Starting,
-            )
-        });
-        let label = |it: &HealthCheck| {
-            if it.cause.is_plain() { it.status.as_str() } else { it.cause.label() }
-        };
-        (check, check.map_or("passing", label))
+        let check = self.checks.iter().min_by_key(|it| it.cause);
+        (check, check.map(|it| it.cause).unwrap_or_default().label())
     }
 }
 
@@ -180,6 +171,17 @@ impl StatusData {
             nodes.retain(|node| node.services.iter().flatten().any(is_leader_service));
         }
         nodes.first().map(|node| node.node.as_str())
+    }
+
+    /// Estimates whether DNS includes an instance, for a server that does not report it.
+    fn estimate_verdict(&self, service: &str, checks: &[HealthCheck]) -> bool {
+        let mut all = checks.iter().map(|check| match check.status {
+            HealthSeverity::Warning => Eligibility::Warning,
+            HealthSeverity::Critical => Eligibility::Failing,
+            _ => Eligibility::Never,
+        });
+        let is_failing_open = fails_open(&self.failing_open, service);
+        all.all(|it| it.is_in_dns(self.only_passing == Some(true), is_failing_open))
     }
 
     /// Returns the report of a node, and adds its instances to `by_name`.
@@ -203,15 +205,9 @@ impl StatusData {
             }
             let is_unusable = caveats.get(&id).is_some_and(|it| it.kind == CaveatKind::BadAddress);
             let status = if is_unusable { HealthSeverity::Critical } else { status };
-            let is_failing_open = fails_open(&self.failing_open, &service);
-            let has_only_warnings = status == HealthSeverity::Warning
-                && checks.iter().all(|check| check.status == HealthSeverity::Warning);
-            let in_dns = match (self.only_passing, &not_in_dns) {
-                // A client agent's DNS applies its own `only_passing`, which a server older than
-                // 0.4.0 does not receive.
-                (Some(only_passing), _) if has_only_warnings && !is_failing_open => !only_passing,
-                (_, Some(excluded)) => !excluded.contains(&id),
-                (_, None) => is_in_dns_by_health(&checks, is_failing_open),
+            let in_dns = match &not_in_dns {
+                Some(excluded) => !excluded.contains(&id),
+                None => self.estimate_verdict(&service, &checks),
             };
             let instance = InstanceStatusReport {
                 standby: standby.contains(&id),
@@ -322,15 +318,6 @@ impl ServiceStatusReport {
 fn fails_open(reports: &[FailOpenReport], service: &str) -> bool {
     reports.iter().any(|it| {
         it.tag.is_none() && it.port_name.is_none() && it.service.eq_ignore_ascii_case(service)
-    })
-}
-
-/// Estimates whether DNS includes an instance, for a server that does not report it.
-fn is_in_dns_by_health(checks: &[HealthCheck], is_failing_open: bool) -> bool {
-    checks.iter().all(|check| match check.status {
-        HealthSeverity::Passing | HealthSeverity::Warning => true,
-        HealthSeverity::Critical => is_failing_open,
-        HealthSeverity::Maintenance => false,
     })
 }
 
