@@ -24,6 +24,7 @@ fn problems_of_a_client_agent_are_reported_everywhere_until_they_end() {
             "{output}"
         );
     }
+    assert!(client.http_ok("GET", "/v1/agent/self", "").contains(r#""known_servers":"1""#));
     let metrics = server.http_ok("GET", "/v1/agent/metrics", "");
     let metrics: Value = serde_json::from_str(&metrics).unwrap();
     let is_critical =
@@ -45,6 +46,17 @@ fn problems_of_a_client_agent_are_reported_everywhere_until_they_end() {
 
     client.kill();
     wait_for_status(&other, "", 1, "WARNING: node c1 failed");
+}
+
+#[test]
+fn failed_watch_handler_is_a_notice_until_it_succeeds() {
+    let watch = r#"watches = [{ type = "key" key = "k" args = ["grep", "-q", "Value"] }]"#;
+    let agent = TestAgent::dev().args(["-hcl", watch]).start();
+    let has_notice =
+        || wait_for_status(&agent, "", 0, "OK: no problems").contains("watch handler failed");
+    wait_until("the notice appears", has_notice);
+    agent.http_ok("PUT", "/v1/kv/k", "1");
+    wait_until("the notice ends", || !has_notice());
 }
 
 #[test]

@@ -22,7 +22,7 @@ from machines import ACL, LICTOR, MASTER, PATIENCE, ROOT, SERVER, STABLE_LEADER,
 TAB, ENTER, CONTROL = "\ue004", "\ue007", "\ue009"
 FLAGS = ["--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--no-proxy-server", "--window-size=1280,900",
          "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*"]
-PAGES = {"overview": "may fail", "services": "v2", "services/web": "are in DNS", "nodes": "127.", "nodes/m1": "web-3",
+PAGES = {"overview": "tolerated", "services": "v2", "services/web": "are in DNS", "nodes": "127.", "nodes/m1": "web-3",
          "kv/": "a/", "kv/a/b/edit": "the value", "cluster": "failure tolerance", "dig?name=web.service.consul": "NOERROR",
          "sessions": "No sessions", "acls/tokens": "Access", "settings": "Login"}
 

@@ -82,6 +82,20 @@ class Actions(PageTest):
             self.browser.sees(end, "Affected consumers")
             self.confirm(end, "will return to DNS", "Yes, end", lambda: agent.dig("erp.service.consul"))
 
+    def test_hold_is_released_after_naming_the_instance_that_will_resolve(self):
+        agent = self.example()
+        for number in 1, 2:
+            agent.put("agent/service/register", {
+                "Name": "pg", "ID": f"pg-{number}", "Address": f"192.0.2.{number}", "Priority": number,
+                "Failback": False, "Check": {"TTL": "1h", "Status": "passing"}})
+        agent.put("agent/check/fail/service:pg-1?note=dead", "")
+        until(lambda: agent.dig("pg.service.consul") == ["192.0.2.2"], "the standby takes over")
+        agent.put("agent/check/pass/service:pg-1", "")
+        self.open("dc1/services/pg/instances/m1/pg-1", "pg warning", "pg-1 held")
+        self.assertNotIn("End maintenance", self.browser.text())
+        self.confirm("Release hold", "pg will resolve to pg-1 on m1 instead of pg-2 on m1", "Yes, release",
+                     lambda: agent.dig("pg.service.consul") == ["192.0.2.1"])
+
     def test_session_is_released(self):
         agent = self.example()
         agent.put("kv/a/b?acquire=" + agent.put("session/create", {"Name": "backup"})["ID"], "")

@@ -23,9 +23,10 @@ class Availability(PageTest):
         self.assertIn("<u>refused", self.browser.run("$('.availability ol').textContent"))
         agent.put("agent/check/pass/db")
         agent.put("agent/service/maintenance/db?enable=true&reason=upgrade")
-        self.browser.sees("maintenance for", "unknown for")
-        masks = "['critical', 'maintenance', 'neutral'].map(it => getComputedStyle($('.plot .' + it)).maskImage)"
-        self.assertEqual(len(set(self.browser.run(masks)) - {"none"}), 3)
+        self.browser.sees("maintenance for")
+        self.assertNotIn("unknown for", self.browser.text())
+        masks = "['critical', 'maintenance'].map(it => getComputedStyle($('.plot .' + it)).maskImage)"
+        self.assertEqual(len(set(self.browser.run(masks)) - {"none"}), 2)
         self.check_keyboard()
         self.browser.screen(390, 800)
         self.assertLessEqual(self.browser.run("document.documentElement.scrollWidth"), 390)
@@ -34,7 +35,6 @@ class Availability(PageTest):
 
     def check_keyboard(self):
         self.browser.type("Week", ENTER)
-        self.browser.sees("unknown for 6 days")
         self.assertEqual(self.browser.run("location.search"), "?since=168h")
         self.browser.press(TAB)
         for key, number in (HOME, 1), (RIGHT, 2):
@@ -59,7 +59,7 @@ class Availability(PageTest):
         silent = self.enterContext(socket.create_server(("127.0.0.1", 0)))
         check = {"HTTP": f"http://127.0.0.1:{silent.getsockname()[1]}", "Interval": "1h", "Timeout": "30m"}
         agent.put("agent/service/register", {"Name": "db", "ID": "new", "Check": check})
-        self.browser.sees("starting new on m1", "db healthy")
+        self.browser.sees("starting new on m1", "db starting", "new starting")
         agent.put("agent/service/register", {"Name": "db", "ID": "url", "Address": "http://10.0.0.1:80"})
         self.browser.sees("bad address url on m1", "db degraded")
 

@@ -54,7 +54,8 @@ class Incident(PageTest):
             "payments 0 of 2 in DNS ", "m7 affects 14 services", "search 3 of 3 in DNS ", "reports 0 of 1 in DNS ",
         ])
         self.assertEqual(sorted(self.texts(".problems .chip a")), sorted(AFFECTED))
-        self.browser.sees("(3) Overview", "1 down 14 degraded 13 healthy", "1 may fail", "queries/s", "failed node m7")
+        self.browser.sees("(3) Overview", "1 down 14 degraded 13 healthy", "1 failure tolerated", "queries/s",
+                          "failed node m7")
         self.browser.screen(1280, 800)
         self.assertLess(self.browser.run("$('.problems').getBoundingClientRect().bottom"), 800)
         if os.environ.get("UPDATE_EXPECT"):

@@ -28,6 +28,14 @@ class Keys(PageTest):
         self.browser.click("Save")
         self.browser.sees("13 bytes")
 
+    def test_broken_json_gets_a_remark_and_is_saved(self):
+        self.example().put("kv/a/b", b"[1]")
+        self.edit("")
+        self.browser.type("Value", ",")
+        self.browser.sees("no longer valid JSON")
+        self.browser.click("Save")
+        self.browser.sees("4 bytes")
+
     def test_folder_is_counted_and_deleted_without_its_namesakes(self):
         agent = self.example()
         for key in ["test", "test/a", "test/b/c", "test/b/d", "test2/a"]:

@@ -104,6 +104,8 @@ mod tests {
         for line in [
             r#"4bbda5c8 {"event":{"at":{"time":1000,"revision":7,"number":0},"kind":"left","service":"web","node":"n1","id":"web-1","counts":{"InDNS":1,"Instances":2,"Maintenance":1},"action":"maintenance","by":{"source":"api","accessor":"4f1c9a2e-0000-4000-8000-000000000000","description":"bot"},"detail":"release"}}"#,
             r#"c50d0e55 {"coverage":[1000,2000]}"#,
+            r#"303a0d09 {"catalog":{"revision":7,"time":1000,"kind":"check","node":"n1","service":"web","id":"up","state":"critical","output":"refused"}}"#,
+            r#"f55c5d9f {"member":{"revision":0,"time":1000,"kind":"node","node":"n1","service":null,"id":"","state":"left","output":""}}"#,
         ] {
             let mut encoded = Vec::new();
             HistoryRecord::decode(line.as_bytes()).unwrap().encode(&mut encoded);

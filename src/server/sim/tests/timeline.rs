@@ -116,3 +116,40 @@ async fn unreadable_history_is_kept_and_reported() {
         String::from_utf8_lossy(&response.body).contains("the history of services cannot be read")
     );
 }
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn history_has_the_readers_settings_and_the_time_without_a_leader() {
+    let config = "\ndns_config { only_passing = true }\n";
+    let cluster = TestCluster::start_with_client_config(3, Protection::None, config).await;
+    cluster.run(&format!("a1 registers {}", instance("web", 1))).await;
+    cluster.run("a1 agent/check/warn/service:web1?note=slow").await;
+    let history = read(&cluster, "", "web").await;
+    assert!(history.ends_with("left DNS: check `service:web1`: slow"), "{history}");
+
+    cluster
+        .run("n1 restarts; n2 restarts; n3 restarts; n2 dies; n3 dies; wait 20; n2 starts; wait 9")
+        .await;
+    let response = cluster.agent(2).send_as("", "GET /v1/catalog/history", b"").await.unwrap();
+    let TimelineReport { gaps, .. } = serde_json::from_value(response.json()).unwrap();
+    assert!(
+        matches!(&*gaps, [it] if it.is_leaderless && (17.0..28.0).contains(&it.seconds)),
+        "{gaps:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn enrolled_machine_that_left_is_a_notice_until_it_returns() {
+    let cluster = TestCluster::start(1, Protection::Enrolled).await;
+    let notices = async || {
+        let request = "GET /v1/internal/ui/overview";
+        cluster.agent(2).send_as(OPERATOR_TOKEN, request, b"").await.unwrap().json()["Notices"]
+            .take()
+    };
+    cluster.run("a1 agent/leave; wait 10").await;
+    assert_eq!(notices().await, json!(["Enrolled machines whose agent left in the last day: a1"]));
+    cluster.agents.start(1).unwrap().wait_for_startup().await;
+    cluster.run("wait 10").await;
+    assert!(notices().await.is_null());
+}
