@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lictor_base::model::report::timeline::{
-    Availability, AvailabilityState, ReportedEvent, TimelineReport,
+    Availability, AvailabilityState, OUTAGE_MIN, ReportedEvent, TimelineReport,
 };
 use lictor_base::model::time::GoDuration;
 use serde::Deserialize;
@@ -63,9 +63,11 @@ pub(super) fn print_outages(
 fn render_outages(report: &TimelineReport, all: bool) -> Vec<String> {
     let mut outages = Vec::new();
     for Availability { service, periods, .. } in
-        report.services.iter().filter(|it| OUTAGE_SECONDS_MIN <= it.down_seconds)
+        report.services.iter().filter(|it| OUTAGE_MIN.as_secs_f64() <= it.down_seconds)
     {
-        for (age, run) in periods.chunk_by(|one, next| one.state == next.state).rev().enumerate() {
+        let known: Vec<_> =
+            periods.iter().filter(|it| it.state != AvailabilityState::Unknown).collect();
+        for (age, run) in known.chunk_by(|one, next| one.state == next.state).rev().enumerate() {
             let Some((first, last)) = run.first().zip(run.last()) else { continue };
             let state = match first.state {
                 AvailabilityState::Down if last.counts.instances == 0 => "down and deregistered",
@@ -183,9 +185,6 @@ fn format_seconds(seconds: f64) -> String {
     let text = GoDuration(duration).to_string().replace("m0s", "m");
     text.strip_suffix("h0m").map_or_else(|| text.clone(), |hours| format!("{hours}h"))
 }
-
-/// The list of outages omits a service that was down for less time in all.
-const OUTAGE_SECONDS_MIN: f64 = 10.0;
 
 const OUTAGES_MAX: usize = 10;
 

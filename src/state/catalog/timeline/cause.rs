@@ -32,7 +32,7 @@ fn describe_state(instance: &Instance) -> (String, &str) {
         }
         (cause, Some(check)) if cause.is_failover() => (cause.label(), &*check.notes),
         (_, Some(check)) if check.is_serf_health() => ("its node failed", &*check.output),
-        (CheckCause::Starting, Some(check)) if check.output.is_empty() => (STARTING_OUTPUT, ""),
+        (CheckCause::Starting, Some(check)) => (STARTING_OUTPUT, &*check.output),
         (_, Some(Check { id, status, output, .. })) => {
             return (
                 format!("check `{id}`"),

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub use self::report::{
     Availability, AvailabilityState, Gap, Period, ReportedEvent, TimelineReport,
 };
-pub use self::store::TimelineStore;
+pub use self::store::{OUTAGE_MIN, TimelineStore};
 use crate::model::check::is_default;
 use crate::model::config::dns::SelectionPolicy;
 use crate::model::health::{Eligibility, is_failing_open};
@@ -109,6 +109,9 @@ pub struct TimelineQuery {
 pub struct TimelineExtract {
     /// The start and end of each period in which the server recorded and had a leader.
     pub coverage: Vec<(Now, Now)>,
+    /// One moment of each period in which it had no leader.
+    #[serde(default)]
+    pub leaderless: Vec<Now>,
     /// The changes of each service's counts, including the last before the requested time.
     pub steps: BTreeMap<ServiceName, Vec<(EventPosition, InstanceCounts)>>,
     pub events: Vec<ServiceEvent>,
@@ -160,21 +163,39 @@ impl TimelineExtract {
                 apply(counts, name);
             }
         }
-        for ServiceEvent { service, counts, eligibility, kind, .. } in &mut self.events {
-            let (Some(name), Some(counts)) = (service, counts) else { continue };
-            let (mut before, is_open) = (*counts, apply(counts, name));
-            if let Some([old, new]) = *eligibility {
+        // The events are newest first. DNS never sees the states between those of one command.
+        for events in self.events.chunk_by_mut(|one, next| one.at.revision == next.at.revision) {
+            let last = events.first().and_then(|it| it.service.clone().zip(it.counts));
+            let Some((name, mut after)) = last else { continue };
+            let mut before = after;
+            for [old, new] in events.iter().filter_map(ServiceEvent::transition) {
                 before.add(old, 1);
                 before.add(new, -1);
-                let was_in_dns = old.is_in_dns(only_passing, apply(&mut before, name));
-                *kind =
+            }
+            let (was_open, is_open) = (apply(&mut before, &name), apply(&mut after, &name));
+            for event in events {
+                event.counts.as_mut().map(|counts| apply(counts, &name));
+                let Some([old, new]) = event.transition() else { continue };
+                let was_in_dns = old.is_in_dns(only_passing, was_open);
+                event.kind =
                     EventKind::from_transition([was_in_dns, new.is_in_dns(only_passing, is_open)]);
+                if is_open {
+                    event.action += " (the service fails open)";
+                }
             }
         }
     }
 }
 
 impl ServiceEvent {
+    fn transition(&self) -> Option<[Eligibility; 2]> {
+        self.eligibility.or(match self.kind {
+            EventKind::Entered => Some([Eligibility::Never, Eligibility::Passing]),
+            EventKind::Left => Some([Eligibility::Passing, Eligibility::Never]),
+            _ => None,
+        })
+    }
+
     /// Returns a clause such as `web-1 on app1 left DNS`.
     #[must_use]
     pub fn describe_subject(&self) -> String {

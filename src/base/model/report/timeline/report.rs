@@ -96,10 +96,11 @@ impl TimelineReport {
     #[must_use]
     pub fn merge(extracts: Vec<TimelineExtract>, window: &Range<Now>) -> Self {
         let is_truncated = extracts.iter().any(|it| it.is_truncated);
-        let (mut coverage, mut events) = (Vec::new(), BTreeSet::new());
+        let (mut coverage, mut leaderless, mut events) = (Vec::new(), Vec::new(), Vec::new());
         let mut steps = BTreeMap::<ServiceName, Steps>::new();
         for extract in extracts {
             coverage.extend(extract.coverage);
+            leaderless.extend(extract.leaderless);
             events.extend(extract.events);
             for (service, more) in extract.steps {
                 let steps = steps.entry(service).or_default();
@@ -118,13 +119,11 @@ impl TimelineReport {
             }
             is_overlapping
         });
-        let (leaderless, events): (Vec<_>, _) =
-            events.into_iter().partition(|it| it.kind == EventKind::Leaderless);
         let ends = coverage.iter().skip(1).map(|it| it.0).chain([window.end]);
         let gaps = coverage.iter().zip(ends).map(|(&(_, start), end)| Gap {
             from: start.max(window.start).to_string(),
             seconds: end.since(start.max(window.start)).as_secs_f64(),
-            is_leaderless: leaderless.iter().any(|it| (start..end).contains(&it.at.time)),
+            is_leaderless: leaderless.iter().any(|it| (start..end).contains(it)),
         });
         let mut older = merge_events(events, &steps);
         Self {
@@ -176,18 +175,23 @@ fn merge_events(
     mut events: Vec<ServiceEvent>,
     steps: &BTreeMap<ServiceName, Steps>,
 ) -> Vec<ReportedEvent> {
-    // An older server has the same event with fewer fields.
+    // An older server has the same event with fewer fields, and may give it a lower number.
     events.sort_by_key(|it| (it.at, it.eligibility.is_none()));
-    events
-        .dedup_by(|next, kept| next.counts.is_some() && (next.at, &next.id) == (kept.at, &kept.id));
-    let mut problems = BTreeMap::new();
+    let (mut problems, mut seen) = (BTreeMap::new(), BTreeSet::new());
     let reported = events.into_iter().filter_map(|event| {
         let steps = event.service.as_ref().and_then(|name| steps.get(name));
         let before = steps.and_then(|it| it.range(..event.at).next_back()).map(|(_, it)| *it);
         let is_repeated = match event.problem_key() {
             Some(key) => problems.insert(key, event.kind) == Some(event.kind),
+            None if event.kind == EventKind::Observed
+                && event.by.is_none()
+                && event.counts == before =>
+            {
+                true
+            }
             None => {
-                event.kind == EventKind::Observed && event.by.is_none() && event.counts == before
+                let subject = event.node.clone().map(|it| (it, event.id.clone())).ok_or(event.kind);
+                !seen.insert((event.at.time, event.at.revision, subject))
             }
         };
         (!is_repeated).then(|| ReportedEvent {

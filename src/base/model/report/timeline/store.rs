@@ -121,10 +121,12 @@ impl TimelineStore {
         is_listed: impl Fn(&ServiceName) -> bool,
     ) -> TimelineExtract {
         let events = self.timelines.get(&query.service).into_iter().flat_map(Timeline::events);
-        let mut events =
-            events.rev().filter(|it| query.from <= it.at.time || it.kind == EventKind::Leaderless);
+        let (leaderless, events): (Vec<_>, Vec<_>) =
+            events.partition(|it| it.kind == EventKind::Leaderless);
+        let mut events = events.into_iter().rev().filter(|it| query.from <= it.at.time);
         let mut extract = TimelineExtract {
             coverage: self.coverage.clone().into_iter().collect(),
+            leaderless: leaderless.iter().map(|it| it.at.time).collect(),
             steps: BTreeMap::new(),
             events: events.by_ref().take(TIMELINE_EVENTS_MAX).map(|it| (**it).clone()).collect(),
             is_truncated: events.next().is_some(),
@@ -135,7 +137,7 @@ impl TimelineStore {
                 Some(only) => only == name,
                 None => {
                     is_listed(name)
-                        || (!timeline.is_finished_job()
+                        || ((!timeline.is_finished_job() || timeline.has_outage())
                             && query.from <= timeline.latest_step()?.at.time)
                 }
             };
@@ -202,6 +204,13 @@ impl Timeline {
         self.0.iter().map(|(_, bytes)| bytes).sum()
     }
 
+    fn has_outage(&self) -> bool {
+        self.events().zip(self.events().skip(1)).any(|(event, next)| {
+            OUTAGE_MIN <= next.at.time.since(event.at.time)
+                && event.counts.is_some_and(|it| it.in_dns + it.starting == 0 && 0 < it.instances)
+        })
+    }
+
     fn is_finished_job(&self) -> bool {
         let is_routine = |it: &Arc<ServiceEvent>| {
             matches!(it.kind, EventKind::Entered | EventKind::Left | EventKind::Changed)
@@ -220,6 +229,9 @@ fn is_removal(event: &ServiceEvent) -> bool {
 
 /// The longest backoff of common supervisors.
 const RESTART_DELAY_MAX: Duration = Duration::from_secs(300);
+
+/// The list of outages omits a service that was down for less time.
+pub const OUTAGE_MIN: Duration = Duration::from_secs(10);
 
 const JOB_LIFETIME_MAX: Duration = Duration::from_secs(3_600);
 

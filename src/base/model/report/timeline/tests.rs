@@ -146,3 +146,19 @@ fn gap_is_reported_only_if_no_server_had_a_leader() {
     let gaps: Vec<_> = report.gaps.iter().map(|it| (it.seconds, it.is_leaderless)).collect();
     assert_eq!((gaps, report.events.len()), (vec![(20.0, true), (10.0, false)], 0));
 }
+
+#[test]
+fn short_lived_service_is_listed_only_after_an_outage() {
+    let life = |name, end| [step(name, 1, 1, 1), step(name, 20, 0, 1), step(name, end, 0, 0)];
+    let store = store(&[], [life("job", 21), life("web", 40)].concat());
+    let extract = store.extract(&TimelineQuery { service: None, from: Now(0) }, |_| false);
+    assert_eq!(extract.steps.into_keys().collect::<Vec<_>>(), [name("web")]);
+}
+
+#[test]
+fn event_that_an_older_server_numbers_differently_is_listed_once() {
+    let mut event = step("web", 10, 1, 1);
+    let older = store(&[(0, 100)], [event.clone()]);
+    event.at.number += 1;
+    assert_eq!(read(&[&older, &store(&[], [event])]), "Up 90; 1 events");
+}

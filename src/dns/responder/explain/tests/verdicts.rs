@@ -48,10 +48,11 @@ fn dns_explanation_status_and_history_agree_at_servers_and_client_agents() {
             let health = evaluator.evaluate(service, service.instances.values().map(AsRef::as_ref));
             assert_eq!(health.in_dns, ports.len(), "summary, seed {seed}");
 
-            let events = deriver.advance(&CatalogVersion::after_command(&server, None));
+            let mut events = deriver.advance(&CatalogVersion::after_command(&server, None));
+            events.reverse();
             let mut history = TimelineExtract { events, ..TimelineExtract::default() };
             history.apply_settings(only_passing, &policy);
-            let event = history.events.first();
+            let event = history.events.last();
             recorded = event.map_or(recorded, |it| it.counts.unwrap().in_dns as usize);
             let kind = EventKind::from_transition([&before, &ports].map(|it| it.contains(&port)));
             assert_eq!(
