@@ -24,7 +24,10 @@ pub(crate) struct AgentSelf {
 impl AgentSelf {
     /// Returns the key and the message of each entry of `Stats.notices` and `Stats.config_notices`.
     pub(crate) fn notices(&self) -> impl Iterator<Item = (&String, &String)> {
-        ["notices", "config_notices"].into_iter().filter_map(|it| self.stats.get(it)).flatten()
+        ["notices", "config_notices", "advisories"]
+            .into_iter()
+            .filter_map(|it| self.stats.get(it))
+            .flatten()
     }
 }
 

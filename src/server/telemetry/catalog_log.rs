@@ -8,7 +8,6 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use lictor_agent::CheckStatusChange;
-use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::LOCKS_LISTED_MAX;
@@ -91,7 +90,7 @@ impl CatalogChangeLogger {
             RowChange::Service(_, Some(it)) | RowChange::Service(Some(it), _) => {
                 LogSubject::Service(name.clone(), it.id.clone())
             }
-            RowChange::Check(old, Some(new)) if result_of(old) != result_of(Some(new)) => {
+            RowChange::Check(old, Some(new)) if has_new_result(old, new) => {
                 LogSubject::Check(name.clone(), new.id.clone())
             }
             _ => return,
@@ -110,11 +109,11 @@ impl CatalogChangeLogger {
     }
 }
 
-/// A missing check and a starting one count as passing, so that a normal start logs no warning.
-fn result_of(check: Option<&Check>) -> HealthStatus {
-    check
-        .filter(|it| it.has_passed() || it.cause_at(it.status_since) != CheckCause::Starting)
-        .map_or(HealthStatus::Passing, |it| it.status)
+/// A new probe is logged with its result, so that a normal start causes no warning.
+fn has_new_result(old: Option<&Check>, new: &Check) -> bool {
+    let result =
+        |it: &Check| (it.has_result != Some(false) || it.settings.is_none()).then_some(it.status);
+    result(new).is_some() && result(new) != old.map_or(Some(HealthStatus::Passing), result)
 }
 
 fn log_leader(cluster: &ClusterStatus) {

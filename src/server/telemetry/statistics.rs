@@ -39,12 +39,18 @@ impl StatsCollector<'_> {
     pub(crate) fn collect(&self) -> AgentStats {
         let members = self.handle.members.members();
         let servers = self.handle.wan_members();
+        let advisories = [
+            ("failed_watches", self.handle.failed_watches.notice()),
+            ("failing_recursors", self.handle.dns.responder.recursor_notice()),
+        ];
         let sections = [
             ("agent", self.agent_section()),
             ("build", build_info_section()),
             ("catalog", self.catalog_section()),
             // An older CLI would count these as problems if they were in `notices`.
             ("config_notices", self.handle.config_notices.load().to_vec()),
+            // A CLI before 0.16.0 would take these for problems if they were under `notices`.
+            ("advisories", advisories.into_iter().filter_map(|it| Some((it.0, it.1?))).collect()),
             ("consul", self.consul_section(&members)),
             ("raft", self.raft_section()),
             ("runtime", runtime_section()),
@@ -75,8 +81,6 @@ impl StatsCollector<'_> {
         let unnumbered = [
             (DUPLICATE_CLUSTER_NOTICE, self.handle.duplicate_guard.warning()),
             ("prefetch", prefetch),
-            ("failed_watches", self.handle.failed_watches.notice()),
-            ("failing_recursors", dns.responder.recursor_notice()),
             ("serf_lan_udp", blocked_udp(members)),
             ("serf_wan_udp", wan_members.as_ref().and_then(blocked_udp)),
         ];

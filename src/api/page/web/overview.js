@@ -139,7 +139,7 @@ function nodesTile({ NodeStates: states, Nodes }) {
 
 function agentNotices(self, problems) {
   const isListed = text => problems.some(({ Output }) => Output && text.startsWith(Output));
-  const notices = Object.values(self?.Stats?.notices ?? {}).filter(text => !isListed(text));
+  const notices = Object.values({ ...self?.Stats?.notices, ...self?.Stats?.advisories }).filter(it => !isListed(it));
   return noticeCard(`Agent ${self?.Config.NodeName}`, [...notices, ...(self?.DebugConfig.Warnings ?? [])]);
 }
 

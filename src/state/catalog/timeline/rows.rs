@@ -69,12 +69,7 @@ impl CatalogVersion {
             }
             RowChange::Check(old, new) => {
                 let check = old.xor(new).filter(|it| it.is_maintenance())?;
-                let state = match (check.cause(), new) {
-                    (cause, Some(_)) if cause.is_failover() => cause.label(),
-                    (cause, None) if cause.is_failover() => "released",
-                    (_, Some(_)) => "in maintenance",
-                    (_, None) => "back from maintenance",
-                };
+                let state = if new.is_some() { "in maintenance" } else { "back from maintenance" };
                 (state, maintenance_reason(&check.notes).unwrap_or_default())
             }
         };
