@@ -186,7 +186,7 @@ impl FakeCluster {
         let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let (reply, changes) = apply::apply(catalog, revision, Now(0), &command);
         publisher.publish_changes(View::new(catalog.clone()), &changes);
-        publisher.queue_version(CatalogVersion::after_command(catalog, None));
+        publisher.queue_version(CatalogVersion::after_command(catalog, &changes, None));
         self.applied.lock().unwrap().push(command);
         reply
     }

@@ -143,15 +143,10 @@ impl ClusterSummary {
             } else if let Some(&AgentProblem { severity, since, .. }) =
                 visible.min_by_key(|it| it.severity)
             {
-                let generic = AgentProblem::warning(
-                    "",
-                    "the agent has a problem",
-                    "use a token with agent:read to see it",
-                );
-                self.facts.others.push(Problem::from_agent(
-                    node.as_str(),
-                    &AgentProblem { severity, since, ..generic },
-                ));
+                let next_step = "use a token with agent:read to see it";
+                let mut generic = AgentProblem::warning("", "the agent has a problem", next_step);
+                (generic.severity, generic.since) = (severity, since);
+                self.facts.others.push(Problem::from_agent(node.as_str(), &generic));
             }
         }
         self.overview

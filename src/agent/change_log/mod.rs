@@ -62,7 +62,7 @@ impl ChangeLog {
         now: Now,
     ) {
         if self.statuses.record_and_should_log(id, now) {
-            CheckStatusChange::from_local(check).with_previous(before).log();
+            CheckStatusChange::from_local(check, before).log();
         }
     }
 
@@ -92,7 +92,9 @@ impl ChangeLog {
             let check = subject.as_ref().and_then(|id| local.checks.get(id));
             match (check, subject) {
                 (Some(check), _) => {
-                    CheckStatusChange::from_local(check).with_change_count(count, span).log();
+                    let mut change = CheckStatusChange::from_local(check, None);
+                    change.repeats = Some((count, span));
+                    change.log();
                 }
                 // The check no longer exists, and its removal was logged separately.
                 (None, Some(_)) => {}

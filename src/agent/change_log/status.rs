@@ -23,36 +23,24 @@ pub struct CheckStatusChange<'a> {
     previous: Option<HealthStatus>,
     /// The number of changes that the line summarizes and the period they span. `None` for a single
     /// change.
-    repeats: Option<(u32, Duration)>,
+    pub(super) repeats: Option<(u32, Duration)>,
 }
 
 impl<'a> CheckStatusChange<'a> {
-    pub(crate) fn from_local(check: &'a LocalCheck) -> Self {
+    pub(crate) fn from_local(check: &'a LocalCheck, previous: Option<HealthStatus>) -> Self {
         let LocalCheck { definition, status, output, .. } = check;
         let service = definition.service_id.as_ref().map(ServiceId::as_str);
         let (id, status) = (definition.id.as_str(), *status);
-        Self { id, service, node: None, status, output, previous: None, repeats: None }
+        Self { id, service, node: None, status, output, previous, repeats: None }
     }
 
     /// Creates the log entry for a check on another node.
     #[must_use]
-    pub fn from_remote(check: &'a Check) -> Self {
+    pub fn from_remote(check: &'a Check, previous: Option<HealthStatus>) -> Self {
         let service = check.service.as_ref().map(|service| service.id.as_str());
         let (id, node) = (check.id.as_str(), Some(check.node.as_str()));
         let (status, output) = (check.status, check.output.as_str());
-        Self { id, service, node, status, output, previous: None, repeats: None }
-    }
-
-    /// Sets the previous status, if known.
-    #[must_use]
-    pub fn with_previous(self, previous: Option<HealthStatus>) -> Self {
-        Self { previous, ..self }
-    }
-
-    /// Turns this log line into a summary of `count` status changes that occurred within the period
-    /// `span`.
-    pub(crate) fn with_change_count(self, count: u32, span: Duration) -> Self {
-        Self { repeats: Some((count, span)), ..self }
+        Self { id, service, node, status, output, previous, repeats: None }
     }
 
     pub fn log(&self) {

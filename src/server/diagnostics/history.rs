@@ -35,17 +35,14 @@ impl ClusterDiagnostics {
         local_node: NodeName,
         mut members: PoolHandle,
     ) {
-        self.member_history.extend([HistoryEntry {
-            time: self.started,
-            ..HistoryEntry::for_node(&local_node, STARTED)
-        }]);
+        let record = |kind, node: &NodeName, state: &str, time| {
+            let entry = HistoryEntry { time, kind, ..HistoryEntry::for_node(node, state) };
+            self.timeline.member_history.extend([entry]);
+        };
+        record(HistoryKind::Node, &local_node, STARTED, self.started);
         let mut leadership = self.proposer.watch_leadership();
         let (mut list, mut leader) = (members.members(), None);
         loop {
-            let entry = |node, state| HistoryEntry {
-                time: clock::now(),
-                ..HistoryEntry::for_node(node, state)
-            };
             let before = std::mem::replace(&mut list, members.members());
             if !Arc::ptr_eq(&before, &list) {
                 // Record only status changes of members that were already known. A member that this
@@ -57,7 +54,9 @@ impl ClusterDiagnostics {
                     it.status != MemberStatus::Leaving
                         && before.get(&it.name).is_some_and(|old| *old != it.status)
                 });
-                self.member_history.extend(changed.map(|it| entry(&it.name, it.status.as_str())));
+                for it in changed {
+                    record(HistoryKind::Node, &it.name, it.status.as_str(), clock::now());
+                }
             }
             let cluster = self.proposer.cluster_status();
             let elected = leadership.borrow_and_update().map(|it| it.leader);
@@ -65,10 +64,7 @@ impl ClusterDiagnostics {
             if let Some(peer) = leading
                 && leader.replace(peer.id).is_some_and(|old| old != peer.id)
             {
-                self.member_history.extend([HistoryEntry {
-                    kind: HistoryKind::Leader,
-                    ..entry(&peer.node, "elected")
-                }]);
+                record(HistoryKind::Leader, &peer.node, "elected", clock::now());
             }
             tokio::select! {
                 biased;
@@ -79,12 +75,8 @@ impl ClusterDiagnostics {
     }
 
     pub(super) fn local_history(&self) -> AgentHistory {
-        let catalog = self
-            .reader
-            .load()
-            .has_entire_catalog()
-            .then(|| self.timeline.recent_changes().snapshot(self.started));
-        AgentHistory { catalog, members: self.member_history.snapshot(self.started) }
+        let catalog = self.is_server.then(|| self.timeline.recent_changes().snapshot(self.started));
+        AgentHistory { catalog, members: self.timeline.member_history.snapshot(self.started) }
     }
 
     /// Returns the history that this agent has without asking a server, including `checks`.

@@ -27,7 +27,6 @@ use lictor_base::model::marker::PERMISSION_DENIED;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecord};
-use lictor_base::model::report::history::ChangeHistory;
 use lictor_base::model::report::timeline::TimelineQuery;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{decode_message, encode_message};
@@ -45,10 +44,6 @@ use crate::diagnostics::timeline::TimelineRecorder;
 pub(crate) struct ClusterDiagnostics {
     started: Now,
     is_server: bool,
-    /// Member and leader changes. They are separate from the catalog's history, so that a flapping
-    /// check cannot evict them.
-    member_history: ChangeHistory,
-    /// Records only on a server.
     pub(crate) timeline: TimelineRecorder,
     /// ACL rules that tokens used on this agent would need if the default policy were `deny`.
     local_missing: MissingRules,
@@ -94,18 +89,10 @@ impl ClusterDiagnostics {
         local_missing: MissingRules,
         endpoint: &RpcEndpoint,
     ) -> Arc<Self> {
-        let member_history = ChangeHistory::default();
         Arc::new(Self {
             started: clock::now(),
             is_server: config.server,
-            timeline: TimelineRecorder::new(
-                config,
-                node,
-                reader.clone(),
-                Arc::clone(&proposer),
-                member_history.clone(),
-            ),
-            member_history,
+            timeline: TimelineRecorder::new(config, node, reader.clone(), Arc::clone(&proposer)),
             local_missing,
             reported_missing: MissingRules::default(),
             consumers: (!config.settings.disable_consumer_tracking).then(Arc::default),

@@ -16,15 +16,13 @@ use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::repeats::{RepeatSummary, RepeatSuppressor};
 use lictor_base::util::lock::lock;
-use lictor_state::catalog::reply::{InvalidatedSession, InvalidationCause, Topic};
+use lictor_state::catalog::reply::{InvalidatedSession, InvalidationCause};
 use lictor_state::catalog::timeline::{CatalogVersion, RowChange};
 use lictor_state::cluster::{ClusterStatus, Proposer};
-use lictor_state::publish::ViewReader;
 use tokio::time::sleep;
 
 use crate::clock;
 
-/// Logs the changes of the catalog and of the leader.
 pub(crate) struct CatalogChangeLogger {
     node: NodeName,
     repeats: Mutex<RepeatSuppressor<LogSubject>>,
@@ -46,35 +44,35 @@ impl CatalogChangeLogger {
         Self { node, repeats: Mutex::default(), started: clock::monotonic() }
     }
 
-    /// Logs the changes of the leader, the lost locks, and the summaries of suppressed lines.
-    pub(crate) async fn run(&self, reader: &ViewReader, proposer: &dyn Proposer) {
-        let (mut leadership, mut leader) = (proposer.watch_leadership(), None);
-        let mut changed = reader.register_waiter(vec![
-            Topic::Nodes,
-            Topic::Services,
-            Topic::Checks,
-            Topic::Sessions,
-        ]);
-        loop {
-            let cluster = proposer.cluster_status();
-            if std::mem::replace(&mut leader, cluster.leader) != cluster.leader {
-                log_leader(&cluster);
-            }
-            for ended in reader.take_ended_sessions_with_locks() {
-                if self.admit(&LogSubject::Locks(ended.session.node.clone())) {
-                    log_lost_locks(&ended);
-                }
-            }
-            lock(&self.repeats).take_due_summaries(self.now()).iter().for_each(log_repeat_summary);
-            if lock(&self.repeats).next_deadline().is_none() {
-                tokio::select! {
-                    biased;
-                    () = changed.changed() => {}
-                    Ok(()) = leadership.changed() => {}
-                }
-            }
-            sleep(POLL_INTERVAL).await;
+    pub(crate) fn log_lost_locks(&self, ended: &InvalidatedSession) {
+        let InvalidatedSession { session, locks, cause } = ended;
+        if !self.admit(&LogSubject::Locks(session.node.clone())) {
+            return;
         }
+        let name = Some(session.name.as_str()).filter(|name| !name.is_empty());
+        let node = session.node.as_str();
+        let named: Vec<String> =
+            locks.iter().take(LOCKS_LISTED_MAX).map(ToString::to_string).collect();
+        let more = Some(locks.len().saturating_sub(named.len())).filter(|more| 0 < *more);
+        let (cause, check) = match cause {
+            InvalidationCause::Destroyed => ("destroyed", None),
+            InvalidationCause::Expired => ("TTL expired", None),
+            InvalidationCause::NodeDeregistered => ("its node is gone", None),
+            InvalidationCause::CheckFailed(check) => ("its check failed", Some(check.as_str())),
+        };
+        let keys = match session.behavior {
+            SessionBehavior::Release => "released",
+            SessionBehavior::Delete => "deleted",
+        };
+        tracing::info!(
+            session = %session.id, name, node, cause, check, locks = named.join(","), more, keys,
+            "Session ended and lost its locks"
+        );
+    }
+
+    /// Must be called every few seconds.
+    pub(crate) fn log_suppressed_counts(&self) {
+        lock(&self.repeats).take_due_summaries(self.now()).iter().for_each(log_repeat_summary);
     }
 
     pub(crate) fn log_change(
@@ -116,17 +114,26 @@ fn has_new_result(old: Option<&Check>, new: &Check) -> bool {
     result(new).is_some() && result(new) != old.map_or(Some(HealthStatus::Passing), result)
 }
 
-fn log_leader(cluster: &ClusterStatus) {
-    let Some(leader) = cluster.leader else {
-        return tracing::warn!(
-            "cluster leadership lost: writes must wait until a new leader is elected"
-        );
-    };
-    if cluster.is_leader {
-        tracing::info!(term = cluster.term, "cluster leadership acquired");
+/// Logs at most one change a second, so that an ordinary election causes no warning.
+pub(crate) async fn log_leader_changes(proposer: &dyn Proposer) {
+    let (mut leadership, mut logged) = (proposer.watch_leadership(), None);
+    loop {
+        let ClusterStatus { leader, is_leader, term, peers, .. } = proposer.cluster_status();
+        if logged != leader && leader.is_none() {
+            tracing::warn!(
+                "cluster leadership lost: writes must wait until a new leader is elected"
+            );
+        } else if logged != leader {
+            if is_leader {
+                tracing::info!(term, "cluster leadership acquired");
+            }
+            let name = peers.iter().find(|it| Some(it.id) == leader).map(|it| it.node.as_str());
+            tracing::info!(payload = name, term, "New leader elected");
+        }
+        logged = leader;
+        let Ok(()) = leadership.changed().await else { return };
+        sleep(POLL_INTERVAL).await;
     }
-    let name = cluster.peers.iter().find(|peer| peer.id == leader).map(|peer| peer.node.as_str());
-    tracing::info!(payload = name, term = cluster.term, "New leader elected");
 }
 
 fn log_row(node: &str, change: RowChange<'_>) {
@@ -155,32 +162,10 @@ fn log_row(node: &str, change: RowChange<'_>) {
             );
         }
         RowChange::Check(old, Some(new)) => {
-            CheckStatusChange::from_remote(new).with_previous(old.map(|it| it.status)).log();
+            CheckStatusChange::from_remote(new, old.map(|it| it.status)).log();
         }
         RowChange::Check(_, None) => {}
     }
-}
-
-fn log_lost_locks(invalidated: &InvalidatedSession) {
-    let InvalidatedSession { session, locks, cause } = invalidated;
-    let name = Some(session.name.as_str()).filter(|name| !name.is_empty());
-    let node = session.node.as_str();
-    let named: Vec<String> = locks.iter().take(LOCKS_LISTED_MAX).map(ToString::to_string).collect();
-    let more = Some(locks.len().saturating_sub(named.len())).filter(|more| 0 < *more);
-    let (cause, check) = match cause {
-        InvalidationCause::Destroyed => ("destroyed", None),
-        InvalidationCause::Expired => ("TTL expired", None),
-        InvalidationCause::NodeDeregistered => ("its node is gone", None),
-        InvalidationCause::CheckFailed(check) => ("its check failed", Some(check.as_str())),
-    };
-    let keys = match session.behavior {
-        SessionBehavior::Release => "released",
-        SessionBehavior::Delete => "deleted",
-    };
-    tracing::info!(
-        session = %session.id, name, node, cause, check, locks = named.join(","), more, keys,
-        "Session ended and lost its locks"
-    );
 }
 
 fn log_repeat_summary(summary: &RepeatSummary<LogSubject>) {

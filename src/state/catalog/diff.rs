@@ -17,10 +17,14 @@ pub fn diff_maps<'a, K: Ord, V: PartialEq>(
     })
 }
 
+/// Compares only the `touched` keys if they are known, which is much cheaper in a large map.
 pub(super) fn diff_rows<'a, K: Ord, V: Eq>(
     before: &'a OrdMap<K, Arc<V>>,
     after: &'a OrdMap<K, Arc<V>>,
+    touched: Option<&'a [K]>,
 ) -> impl Iterator<Item = (&'a K, Option<&'a V>, Option<&'a V>)> {
-    diff_maps(before, after)
-        .map(|(key, old, new)| (key, old.map(Arc::as_ref), new.map(Arc::as_ref)))
+    let known = touched.into_iter().flatten().map(|key| (key, before.get(key), after.get(key)));
+    let rows =
+        known.chain(touched.is_none().then(|| diff_maps(before, after)).into_iter().flatten());
+    rows.map(|(key, old, new)| (key, old.map(Arc::as_ref), new.map(Arc::as_ref)))
 }

@@ -4,11 +4,10 @@
 use std::sync::{Arc, Mutex};
 
 use crate::catalog::View;
-use crate::catalog::reply::{Changes, InvalidatedSession, Topic};
+use crate::catalog::reply::{Changes, Topic};
 use crate::catalog::timeline::CatalogVersion;
 use crate::publish::wait::{TopicWaiter, TopicWaiters};
 use arc_swap::{ArcSwap, Guard};
-use lictor_base::model::limits::ENDED_SESSIONS_QUEUED_MAX;
 use lictor_base::util::lock::lock;
 use tokio::sync::Notify;
 
@@ -20,7 +19,6 @@ pub fn view_channel() -> (ViewPublisher, ViewReader) {
         current: ArcSwap::from_pointee(View::not_ready()),
         waiters: TopicWaiters::default(),
         blocking_queries: Arc::default(),
-        ended_sessions: Mutex::default(),
         versions: Mutex::default(),
         version_queued: Notify::new(),
     });
@@ -32,8 +30,6 @@ struct ViewChannelInner {
     waiters: TopicWaiters,
     /// Each waiting query of an API client holds a clone.
     blocking_queries: Arc<()>,
-    /// Sessions that ended while holding locks and have not been logged yet.
-    ended_sessions: Mutex<Vec<InvalidatedSession>>,
     /// The versions of the catalog that the history of services has not compared yet.
     versions: Mutex<Vec<CatalogVersion>>,
     version_queued: Notify,
@@ -63,13 +59,8 @@ impl ViewPublisher {
     }
 
     /// Makes `view` the catalog that readers see, and wakes the blocking queries affected by
-    /// `changes`. Also records the invalidated sessions in `changes`.
+    /// `changes`.
     pub fn publish_changes(&self, view: View, changes: &Changes) {
-        if !changes.invalidated_sessions.is_empty() {
-            let mut ended = lock(&self.shared.ended_sessions);
-            let capacity = ENDED_SESSIONS_QUEUED_MAX.saturating_sub(ended.len());
-            ended.extend(changes.invalidated_sessions.iter().take(capacity).cloned());
-        }
         if changes.is_full_reset {
             self.publish_and_wake_all(view);
         } else {
@@ -128,12 +119,6 @@ impl ViewReader {
     /// between the two is missed.
     pub fn register_waiter(&self, topics: Vec<Topic>) -> TopicWaiter {
         self.shared.waiters.register(topics)
-    }
-
-    /// Removes and returns the sessions that ended while they held locks, since the last call.
-    #[must_use = "no later call returns them again"]
-    pub fn take_ended_sessions_with_locks(&self) -> Vec<InvalidatedSession> {
-        std::mem::take(&mut *lock(&self.shared.ended_sessions))
     }
 
     #[must_use = "no later call returns them again"]

@@ -23,10 +23,6 @@ pub const REPEATS_SUMMARY_INTERVAL: Duration = Duration::from_secs(600);
 /// messages. All further items share one rate limit.
 pub const REPEATS_SUBJECTS_MAX: usize = 1_024;
 
-/// Maximum number of sessions that ended while holding locks and are queued to be logged. If the
-/// queue is full, the end of a session is not logged.
-pub const ENDED_SESSIONS_QUEUED_MAX: usize = 1_024;
-
 /// Maximum number of locks listed in the log line for an ended session.
 pub const LOCKS_LISTED_MAX: usize = 8;
 

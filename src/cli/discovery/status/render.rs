@@ -1,8 +1,6 @@
 //! Renders a status report to fit the terminal, listing failures with their reasons before healthy
 //! services.
 
-use std::fmt::Write;
-
 use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::report::overview::Overview;
@@ -100,21 +98,20 @@ fn fail_open_line(report: &FailOpenReport) -> String {
 
 /// Formats a total and its breakdown by status, such as `12: 1 critical, 11 passing`.
 fn format_status_counts(counts: InstanceStates) -> String {
-    let mut text = counts.total().to_string();
-    let mut separator = ": ";
-    for (state, count) in [
-        (HealthSeverity::Critical, counts.critical),
-        (HealthSeverity::Warning, counts.warning),
-        (HealthSeverity::Maintenance, counts.maintenance),
-        (HealthSeverity::Passing, counts.passing),
-    ] {
-        if 0 < count {
-            // Writing to a String cannot fail.
-            let _ = write!(text, "{separator}{count} {}", state.as_str());
-            separator = ", ";
-        }
+    let InstanceStates { passing, warning, critical, maintenance } = counts;
+    let all = [
+        (critical, "critical"),
+        (warning, "warning"),
+        (maintenance, "maintenance"),
+        (passing, "passing"),
+    ];
+    let parts: Vec<_> =
+        all.iter().filter(|it| 0 < it.0).map(|it| format!("{} {}", it.0, it.1)).collect();
+    if parts.is_empty() {
+        "0".to_owned()
+    } else {
+        format!("{}: {}", counts.total(), parts.join(", "))
     }
-    text
 }
 
 fn node_row(node: &NodeStatusReport) -> Vec<String> {

@@ -123,14 +123,13 @@ impl StateMachine {
                 self.state
                     .position
                     .raise_revision_offset(revision, self.state.catalog.table_revisions().applied);
-                if changes.is_full_reset
-                    || changes
-                        .topics
-                        .iter()
-                        .any(|it| matches!(it, Topic::Node(_) | Topic::Service(_)))
-                {
-                    self.publisher
-                        .queue_version(CatalogVersion::after_command(&self.state.catalog, by));
+                let has_rows = changes
+                    .topics
+                    .iter()
+                    .any(|it| matches!(it, Topic::Node(_) | Topic::Service(_)));
+                if has_rows || changes.is_full_reset || !changes.invalidated_sessions.is_empty() {
+                    let version = CatalogVersion::after_command(&self.state.catalog, &changes, by);
+                    self.publisher.queue_version(version);
                 }
                 batch.changes.merge(changes);
                 batch.bytes += encoded.bytes().len();

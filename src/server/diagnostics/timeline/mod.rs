@@ -34,7 +34,7 @@ use self::file::HistoryRecord;
 use self::state::RecorderState;
 use crate::api_backend::RunningAgentHandle;
 use crate::clock;
-use crate::telemetry::catalog_log::CatalogChangeLogger;
+use crate::telemetry::catalog_log::{CatalogChangeLogger, log_leader_changes};
 
 pub(crate) struct TimelineRecorder {
     /// `None` without a data directory.
@@ -48,7 +48,8 @@ pub(crate) struct TimelineRecorder {
     dismissed: Notify,
     catalog_history: ChangeHistory,
     logger: CatalogChangeLogger,
-    member_history: ChangeHistory,
+    /// Member and leader changes, which client agents also record.
+    pub(super) member_history: ChangeHistory,
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
 }
@@ -59,14 +60,13 @@ impl TimelineRecorder {
         node: &NodeName,
         reader: ViewReader,
         proposer: Arc<dyn Proposer>,
-        member_history: ChangeHistory,
     ) -> Self {
         Self {
             path: config
                 .data_dir
                 .as_ref()
-                .filter(|_| config.server)
-                .map(|dir| dir.join(file::FILE_NAME)),
+                .map(|dir| dir.join(file::FILE_NAME))
+                .filter(|_| config.server),
             bytes_max: usize::from(config.settings.history_size_mib_max.max(SIZE_MIB_MIN))
                 .saturating_mul(1 << 20),
             retention: config.settings.history_retention,
@@ -74,7 +74,7 @@ impl TimelineRecorder {
             dismissed: Notify::new(),
             catalog_history: ChangeHistory::default(),
             logger: CatalogChangeLogger::new(node.clone()),
-            member_history,
+            member_history: ChangeHistory::default(),
             reader,
             proposer,
         }
@@ -99,7 +99,7 @@ impl TimelineRecorder {
             }
         };
         let work = async {
-            let log = self.logger.run(&self.reader, &*self.proposer);
+            let log = log_leader_changes(&*self.proposer);
             let all =
                 async { tokio::join!(biased; log, record, expire, self.track_problems(handle)) };
             stop.run_until_cancelled(all).await;
@@ -161,8 +161,12 @@ impl TimelineRecorder {
                     self.catalog_history.extend(version.describe_row(node, change));
                 }
             });
+            if !version.is_replayed {
+                version.lost_locks.iter().for_each(|it| self.logger.log_lost_locks(it));
+            }
             state.record_version(&version);
         }
+        self.logger.log_suppressed_counts();
         state.record_leadership(self.proposer.leader_contact().has_leader, clock::now());
         state
     }

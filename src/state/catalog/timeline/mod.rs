@@ -22,6 +22,7 @@ use lictor_base::model::report::timeline::{
 use self::cause::{describe_change, find_cause};
 pub use self::rows::RowChange;
 use crate::catalog::diff::diff_rows;
+use crate::catalog::reply::{Changes, InvalidatedSession, Topic};
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
 
 /// The nodes and services after one command.
@@ -37,6 +38,9 @@ pub struct CatalogVersion {
     pub has_removed_node: bool,
     nodes: OrdMap<NodeName, Arc<NodeEntry>>,
     services: OrdMap<ServiceName, Arc<ServiceEntry>>,
+    touched_nodes: Vec<NodeName>,
+    touched_services: Vec<ServiceName>,
+    pub lost_locks: Vec<InvalidatedSession>,
 }
 
 #[derive(Default)]
@@ -60,22 +64,30 @@ impl CatalogVersion {
     /// Captures a catalog that was loaded or received as a whole.
     #[must_use]
     pub fn from_snapshot(catalog: &Catalog) -> Self {
-        Self { is_successor: false, ..Self::after_command(catalog, None) }
-    }
-
-    #[must_use]
-    pub fn after_command(catalog: &Catalog, by: Option<Attribution>) -> Self {
         let tables = &catalog.tables;
         Self {
             at: EventPosition { time: tables.clock, revision: tables.applied, number: 0 },
-            is_successor: true,
-            is_replayed: false,
-            by,
-            nodes: catalog.nodes.clone(),
             restored: tables.restored,
             has_removed_node: tables.node_extinction == tables.applied,
+            nodes: catalog.nodes.clone(),
             services: catalog.services.clone(),
+            ..Self::default()
         }
+    }
+
+    #[must_use]
+    pub fn after_command(catalog: &Catalog, changes: &Changes, by: Option<Attribution>) -> Self {
+        let lost_locks = changes.invalidated_sessions.clone();
+        let mut version =
+            Self { is_successor: true, by, lost_locks, ..Self::from_snapshot(catalog) };
+        for topic in &changes.topics {
+            match topic {
+                Topic::Node(name) => version.touched_nodes.push(name.clone()),
+                Topic::Service(name) => version.touched_services.push(name.clone()),
+                _ => {}
+            }
+        }
+        version
     }
 }
 
@@ -85,7 +97,8 @@ impl EventDeriver {
         let before = std::mem::replace(&mut self.previous, version.clone());
         let is_restore = before.restored != version.restored;
         let mut events = Vec::new();
-        for (name, old, new) in diff_rows(&before.services, &version.services) {
+        let touched = (version.is_successor && !is_restore).then_some(&*version.touched_services);
+        for (name, old, new) in diff_rows(&before.services, &version.services, touched) {
             let tally = self.tallies.entry(name.clone()).or_default();
             let listed = tally.record_changes(name, [old, new], version);
             if new.is_none() {
@@ -133,7 +146,7 @@ impl Tally {
         let [before, after] =
             entries.map(|it| it.map(|it| it.instances.clone()).unwrap_or_default());
         let (mut events, mut omitted) = (Vec::new(), 0_usize);
-        for (key, old, new) in diff_rows(&before, &after) {
+        for (key, old, new) in diff_rows(&before, &after, None) {
             self.count(old, -1);
             self.count(new, 1);
             let ended_by = self.ended_by.remove(key);
@@ -167,12 +180,8 @@ impl Tally {
                 self.last_served.replace(best).filter(|last| *last != best && has_moved)
         {
             let action = format!("priority {best} took over from priority {last}");
-            events.push(ServiceEvent {
-                kind: EventKind::Failover,
-                counts,
-                action,
-                ..ServiceEvent::default()
-            });
+            let kind = EventKind::Failover;
+            events.push(ServiceEvent { kind, counts, action, ..ServiceEvent::default() });
         }
         for (number, event) in events.iter_mut().enumerate() {
             (event.at, event.service) =

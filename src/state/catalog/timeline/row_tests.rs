@@ -31,7 +31,7 @@ impl DiffFixture {
                 format!("lost {} {:?}", locks.join(","), invalidated.cause)
             }));
         }
-        let version = CatalogVersion::after_command(&self.catalog, None);
+        let version = CatalogVersion::from_snapshot(&self.catalog);
         version.visit_changes_since(&self.previous, |node, change| {
             let entry = version.describe_row(node, change).filter(|it| it.node.as_str() != "own");
             lines.extend(

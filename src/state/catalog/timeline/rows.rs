@@ -32,7 +32,8 @@ impl CatalogVersion {
         if self.is_replayed || before.restored != self.restored {
             return;
         }
-        for (_, old, new) in diff_rows(&before.nodes, &self.nodes) {
+        let touched = self.is_successor.then_some(&*self.touched_nodes);
+        for (_, old, new) in diff_rows(&before.nodes, &self.nodes, touched) {
             let Some(node) = new.or(old) else { continue };
             let [before, after] = [old, new].map(|entry| entry.map(|it| &*it.node));
             if before.map(|it| &it.address) != after.map(|it| &it.address) {
@@ -41,10 +42,10 @@ impl CatalogVersion {
             let [before, after] = [old, new].map(|entry| {
                 entry.map(|it| (it.services.clone(), it.checks.clone())).unwrap_or_default()
             });
-            for (_, old, new) in diff_rows(&before.0, &after.0) {
+            for (_, old, new) in diff_rows(&before.0, &after.0, None) {
                 visit(node, RowChange::Service(old, new));
             }
-            for (_, old, check) in diff_rows(&before.1, &after.1) {
+            for (_, old, check) in diff_rows(&before.1, &after.1, None) {
                 // A maintenance or a hold does not end because its check is removed with its owner.
                 let owner = check.or(old).and_then(|it| it.service.as_ref());
                 if owner.map_or(new.is_some(), |it| after.0.contains_key(&it.id)) {

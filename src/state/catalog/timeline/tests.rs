@@ -17,9 +17,10 @@ struct Recording {
 impl Recording {
     fn apply(&mut self, command: Value) -> Vec<ServiceEvent> {
         let revision = Revision(self.catalog.tables.applied.0 + 1);
-        apply(&mut self.catalog, revision, Now(1), &serde_json::from_value(command).unwrap());
+        let (_, changes) =
+            apply(&mut self.catalog, revision, Now(1), &serde_json::from_value(command).unwrap());
         let by = Attribution { source: ChangeSource::Agent, ..Attribution::default() };
-        self.deriver.advance(&CatalogVersion::after_command(&self.catalog, Some(by)))
+        self.deriver.advance(&CatalogVersion::after_command(&self.catalog, &changes, Some(by)))
     }
 }
 

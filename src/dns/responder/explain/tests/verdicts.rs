@@ -31,7 +31,8 @@ fn dns_explanation_status_and_history_agree_at_servers_and_client_agents() {
         let (mut before, mut recorded) = (BTreeSet::new(), 0);
         for revision in (1..25).map(Revision) {
             let port = rng.u16(1..5);
-            apply(&mut server, revision, Now(1), &random_registration(port, rng));
+            let (_, changes) =
+                apply(&mut server, revision, Now(1), &random_registration(port, rng));
             let service = server.service("web").unwrap();
             for node in service.instances_by_node(|_| true) {
                 update_cached_node(&mut client, revision, &node.node.name, Some(&node));
@@ -48,7 +49,8 @@ fn dns_explanation_status_and_history_agree_at_servers_and_client_agents() {
             let health = evaluator.evaluate(service, service.instances.values().map(AsRef::as_ref));
             assert_eq!(health.in_dns, ports.len(), "summary, seed {seed}");
 
-            let mut events = deriver.advance(&CatalogVersion::after_command(&server, None));
+            let mut events =
+                deriver.advance(&CatalogVersion::after_command(&server, &changes, None));
             events.reverse();
             let mut history = TimelineExtract { events, ..TimelineExtract::default() };
             history.apply_settings(only_passing, &policy);
