@@ -13,8 +13,8 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, Datacenter, NameError, NodeName, ServiceId, ServiceName};
 use lictor_base::model::service::Service;
 use lictor_state::catalog::command::{
-    CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
-    Transaction,
+    CheckRegistration, Deregistration, DeregistrationTarget, FailoverAction, NodeAttributes,
+    Registration, Transaction,
 };
 use lictor_state::catalog::operation::{TxnOperation, TxnSubject};
 use lictor_state::catalog::state::NodeEntry;
@@ -49,6 +49,9 @@ pub fn reconcile(
             (MemberStatus::Failed, Some(verdict)) => {
                 commands.extend(entry.and_then(|entry| plan_serf_health(entry, *verdict)));
             }
+            (MemberStatus::Left, _) if entry.is_some_and(|it| is_revived_primary(view, it)) => {
+                commands.push(FailoverAction::Leave(member.name.clone()).into());
+            }
             // An external node may reuse the name of an agent that has left.
             (MemberStatus::Left, _) if entry.is_some_and(|it| !it.is_external()) => {
                 commands.push(deregister_node(&member.name));
@@ -58,6 +61,13 @@ pub fn reconcile(
         }
     }
     commands
+}
+
+/// A restore may also have revived the standby, which must not take over until it is known to be alive.
+fn is_revived_primary(view: &View, entry: &NodeEntry) -> bool {
+    entry.revision <= view.table_revisions().restored
+        && !entry.is_external()
+        && entry.services.values().any(|it| !it.failback.0)
 }
 
 fn plan_joint_failure(view: &View, verdicts: &Verdicts) -> Option<Command> {

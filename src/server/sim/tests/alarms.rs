@@ -144,6 +144,24 @@ fn no_harmless_event_leaves_an_alarm() {
     assert!(raised.is_empty(), "{raised:#?}");
 }
 
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn restore_after_a_shutdown_holds_no_primary() {
+    let cluster = TestCluster::start(1, Protection::None).await;
+    let send = async |request: &str, body: &[u8]| {
+        cluster.server().send_as("", request, body).await.unwrap()
+    };
+    cluster.run(r#"a1 registers {"Name":"db","Failback":false}; a2 registers {"Name":"db","Priority":2}; wait 40"#).await;
+    let snapshot = send("GET /v1/snapshot", b"").await.body;
+    for number in [1, 2] {
+        cluster.agent(number).control.terminate.cancel();
+    }
+    wait(20).await;
+    assert_eq!(send("PUT /v1/snapshot", &snapshot).await.status, 200);
+    wait(20).await;
+    assert_eq!(send("GET /v1/catalog/failover", b"").await.json()[0]["Instances"], json!([]));
+}
+
 /// Returns the most severe problem that would make `status -check` fail, or an empty string.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn run_row(steps: &str) -> String {
