@@ -16,6 +16,7 @@ use crate::model::marker::{
 use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
 use crate::model::time::Now;
+use crate::util::is_default;
 use crate::util::redact::redact;
 
 /// A health check of a node or of one of its services.
@@ -281,10 +282,6 @@ pub struct ExternalCheckDefinition {
     /// 0 if unset.
     #[serde(skip_serializing_if = "is_default")]
     pub output_bytes_max: u64,
-}
-
-pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 /// The service instance that a check belongs to. The catalog updates the name and tags here

@@ -9,3 +9,8 @@ pub mod redact;
 pub mod secret_name;
 pub mod terminal;
 pub mod text;
+
+/// For `skip_serializing_if`.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use lictor_base::model::failover::{FailoverReport, FailoverRole};
 use lictor_base::model::report::overview::Overview;
-use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, ProblemKind};
+use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, ProblemKind, ServiceState};
 use serde::de::IgnoredAny;
 
 use crate::api::agent::AgentSelf;
@@ -198,16 +199,26 @@ fn print_service(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<CheckResult, CliError> {
-    let report = build_report(client.block_on(fetch_details(client, agent, Some(name)))?, flags);
+    let mut report =
+        build_report(client.block_on(fetch_details(client, agent, Some(name)))?, flags);
     client.warn_if_acl_filtered(output);
     let folded = name.to_lowercase();
-    let Some(service) = report.services.iter().find(|it| it.service.to_lowercase() == folded)
+    let Some(service) = report.services.iter_mut().find(|it| it.service.to_lowercase() == folded)
     else {
         let request = ApiRequest::get(ERROR_CONTEXT, "/v1/catalog/services");
         let services: BTreeMap<String, Option<IgnoredAny>> =
             client.block_on(fetch_json_or_default(client, &request))?;
         return Err(unknown_service_error(name, services.keys().map(String::as_str)));
     };
+    // A held instance need not be registered. Consul and older servers lack this route.
+    let request = ApiRequest::get(ERROR_CONTEXT, "/v1/catalog/failover");
+    let failovers: Vec<FailoverReport> =
+        client.fetch_json(&request.with_param("name", Some(folded))).unwrap_or_default();
+    let roles = failovers.iter().flat_map(|it| &it.instances).map(|it| it.role);
+    service.holds = roles.filter(|it| *it == FailoverRole::Held).count();
+    if 0 < service.holds {
+        service.state = service.state.min(ServiceState::Warning);
+    }
     let result = if agent.notices().any(|(key, _)| key == DUPLICATE_CLUSTER_NOTICE) {
         // A duplicate cluster does not know the service's other instances.
         CheckResult::critical("cluster duplicate".to_owned())

@@ -15,6 +15,7 @@ use lictor_base::model::report::severity::{
     ServiceState,
 };
 use lictor_base::model::time::Now;
+use lictor_base::util::is_default;
 use serde::{Deserialize, Serialize};
 
 use crate::api::catalog::{AgentService, HealthCheck, NodeInfo};
@@ -84,6 +85,9 @@ pub(super) struct ServiceStatusReport {
     /// Sorted by severity, most urgent first, and then by node and ID.
     pub(super) instances: Vec<InstanceStatusReport>,
     pub(super) state: ServiceState,
+    /// Known only in the report on one service.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) holds: usize,
 }
 
 #[derive(Default, Deserialize, Serialize)]
@@ -248,7 +252,8 @@ impl StatusReport {
                 (one.status, &one.node, &one.id).cmp(&(other.status, &other.node, &other.id))
             });
             let status = instances.first().map_or(HealthSeverity::Passing, |first| first.status);
-            ServiceStatusReport { service, status, instances, state: ServiceState::Healthy }
+            let state = ServiceState::Healthy;
+            ServiceStatusReport { service, status, instances, state, holds: 0 }
         });
         let mut services: Vec<ServiceStatusReport> = services.collect();
         services

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
-use lictor_base::model::cause::CheckCause;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::report::caveat::CaveatKind;
 use lictor_base::model::report::severity::ServiceState;
@@ -36,10 +35,7 @@ pub(super) fn render_headline(service: &ServiceStatusReport, palette: Palette) -
     };
     let (state, total) =
         (palette.paint(state.unwrap_or(service.state.as_str())), service.instances.len());
-    let mut counts = BTreeMap::<_, usize>::new();
-    for held in states().filter(|it| *it == CheckCause::Held.label()) {
-        *counts.entry(held).or_default() += 1;
-    }
+    let mut counts = BTreeMap::from_iter((0 < service.holds).then_some(("held", service.holds)));
     for caveat in service.instances.iter().filter_map(|it| it.caveat.as_ref()) {
         let srv_only = (caveat.kind == CaveatKind::SrvOnly).then_some("only in SRV answers");
         if let Some(kind) = caveat.kind.unknown_health().or(srv_only) {

@@ -15,13 +15,13 @@ pub use self::report::{
     Availability, AvailabilityState, Gap, Period, ReportedEvent, TimelineReport,
 };
 pub use self::store::{OUTAGE_MIN, TimelineStore};
-use crate::model::check::is_default;
 use crate::model::config::dns::SelectionPolicy;
 use crate::model::health::{Eligibility, is_failing_open};
 use crate::model::name::{NodeName, ServiceName};
 use crate::model::number::Revision;
 use crate::model::report::history::Attribution;
 use crate::model::time::Now;
+use crate::util::is_default;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
