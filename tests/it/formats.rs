@@ -51,6 +51,8 @@ fn remove_agent_version(value: &mut Value) {
                 meta.remove("consul-version");
                 fields.remove("ModifyIndex");
             }
+            // This field is derived, and was added in version 0.16.0.
+            fields.remove("Cause");
             fields.values_mut().for_each(remove_agent_version);
         }
         _ => {}

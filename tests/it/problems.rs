@@ -24,7 +24,8 @@ fn problems_of_a_client_agent_are_reported_everywhere_until_they_end() {
             "{output}"
         );
     }
-    assert!(client.http_ok("GET", "/v1/agent/self", "").contains(r#""known_servers":"1""#));
+    let own: Value = serde_json::from_str(&client.http_ok("GET", "/v1/agent/self", "")).unwrap();
+    assert_eq!(own["Stats"]["consul"]["known_servers"], "1");
     let metrics = server.http_ok("GET", "/v1/agent/metrics", "");
     let metrics: Value = serde_json::from_str(&metrics).unwrap();
     let is_critical =

@@ -132,7 +132,7 @@ fn reloaded_cluster_keeps_its_node_and_reports_its_state() {
     let mut terminating = slice("b", &[2]);
     terminating["endpoints"][0]["conditions"] = json!({"terminating": true});
     api.send("MODIFIED", terminating);
-    wait_for_status(&agent, "OK: web maintenance");
+    wait_for_status(&agent, "OK: web terminating");
 
     let _rival = agent.client_agent("a").start();
     wait_for_status(&agent, "the agent a is ignored");
@@ -202,7 +202,7 @@ fn starting_pod_is_a_problem_only_if_no_other_serves() {
     let mut starting = slice("b", &[3]);
     starting["endpoints"][0]["conditions"] = json!({"ready": false});
     api.send("MODIFIED", starting);
-    wait_for_status(&agent, "OK: web maintenance");
+    wait_for_status(&agent, "OK: web starting");
     api.send("DELETED", slice("a", &[]));
     wait_for_status(&agent, "CRITICAL");
 }
