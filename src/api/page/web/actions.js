@@ -244,7 +244,7 @@ async function startMaintenance(target, caption) {
 async function endMaintenance(target, caption) {
   const all = await fetchMaintenance(target);
   const own = all.filter(it => !it.Node === !target.node && !it.ServiceID === !target.service);
-  const stored = own.find(it => it.Kind !== 'agent');
+  const stored = own.find(it => it.Kind !== 'agent' && (it.Kind !== 'failover' || own.length === 1));
   const ofService = own.length === 0 && all.find(it => !it.Node);
   if (ofService) return showCommand('The whole service is in maintenance', 'any node', ofService.Command);
   const line = commandLine('maint', '-disable', target.service && `-service=${target.service}`);

@@ -68,11 +68,13 @@ export function checkList(checks) {
     h(
       'details',
       { class: 'check', 'data-key': check.CheckID, 'data-status': check.Status, open: check.Status !== 'passing' },
-      h('summary', {}, badge(stateOfCheck(check)), ' ', check.Name || check.CheckID),
+      h('summary', {}, badge(stateOfCheck(check)), ' ', titleOf(check)),
       check.Notes && p(check.Notes),
       check.Output ? h('pre', {}, check.Output) : !check.Notes && h('p', { class: 'quiet' }, 'No output.'),
     ),
   );
 }
+
+const titleOf = ({ Cause, Name, CheckID }) => (['held', 'waiting'].includes(Cause) ? 'Failover' : Name || CheckID);
 
 const SEGMENTS_MAX = 16;
