@@ -72,7 +72,7 @@ class Availability(PageTest):
 
     def test_labels_do_not_overlap_and_ports_do_not_wrap(self):
         agent = self.example()
-        self.open("dc1/services/web", "are in DNS")
+        self.open("dc1/nodes/m1", "m1 alive")
         for is_enabled, label in ("true", "in maintenance"), ("false", "back from maintenance"):
             agent.put(f"agent/service/maintenance/web-1?enable={is_enabled}")
             self.browser.sees(label)

@@ -147,7 +147,9 @@ fn no_harmless_event_leaves_an_alarm() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn restore_after_a_shutdown_holds_no_primary() {
-    let cluster = TestCluster::start(1, Protection::None).await;
+    let cluster =
+        TestCluster::start_with_client_config(1, Protection::None, "leave_on_terminate = true")
+            .await;
     let send = async |request: &str, body: &[u8]| {
         cluster.server().send_as("", request, body).await.unwrap()
     };

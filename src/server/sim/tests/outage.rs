@@ -278,17 +278,17 @@ impl TestCluster {
         let servers = SimServers::new(1, count);
         let mut site = servers.site();
         site.protection = protection;
-        servers.set_site(site.clone());
+        servers.set_site(site);
         for number in 1..=count {
             servers.start(number).await;
         }
         let leader = servers.server(servers.wait_for_leader().await).unwrap();
-        let mut client_site = servers.site();
-        client_site.common_config += config;
-        servers.set_site(client_site);
         let agents = SimAgents::new(&servers, 4, 1);
         let names: Vec<_> = agents.numbers().map(|number| format!("a{number}")).collect();
+        site = servers.site();
         site.create_tokens(&leader, &names).await;
+        site.common_config += config;
+        servers.set_site(site);
         for number in agents.numbers() {
             agents.start(number).unwrap().wait_for_startup().await;
         }
