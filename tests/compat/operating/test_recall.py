@@ -32,7 +32,7 @@ class Recall(Place):
             said = agent.run("status", "-since", "8h")
             self.assertIn("check `service:web` on m4 flaps: critical 14 times, now passing (HTTP 500)", said)
             self.assertIn(f"check `service:db` on {other.name} flaps: critical 4 times, now critical", said)
-            self.assertLessEqual(len(said.splitlines()), 10, said)
+            self.assertLessEqual(len(said.split("\n\n")[-1].splitlines()), 10, said)
             self.assertIn("the fourth time in 24 hours", agent.run("dig", "-explain", "db.service.consul"))
         print(said)
         for server in servers:

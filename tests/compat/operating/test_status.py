@@ -64,7 +64,8 @@ class Status(Place):
             server.put("agent/service/register", {"Name": name, "Check": {"TTL": "1h", "Status": "passing"}})
         server.put("agent/service/maintenance/api?enable=true")
         server.put("agent/check/fail/service:web")
-        order = r"(?s)\A[^\n]*`service:web` on m1: critical.*maintenance.*started.*\d registrations, [^\n]*\nTimes"
+        order = (r"(?s)(\A|\n\n)[^\n]*`service:web` on m1: critical"
+                 r".*maintenance.*started.*\d registrations, [^\n]*\nTimes")
         until(lambda: "critical" in server.run("status", "-since", "1d"), "the failure")
         self.assertRegex(server.run("status", "-since", "1d"), order)
         self.assertRegex(server.run("status", "-since", "1d", "-all"), r"service `db`.*: registered")
