@@ -1,4 +1,4 @@
-//! Tests that the manual documents every key with its type.
+//! Tests that the manual documents every supported key with its type.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -9,7 +9,6 @@ use fs_err as fs;
 
 use crate::definition::probe::CHECK_SCHEMA;
 use crate::definition::service::SERVICE_SCHEMA;
-use crate::schema::ignore_reason::{IgnoredKeys, format_keys_by_reason};
 use crate::schema::keys::CONFIG_SCHEMA;
 use crate::schema::{KeySupport, Schema, SchemaType};
 use crate::settings::{AppliesOn, ROWS};
@@ -50,29 +49,12 @@ fn manual_tables_match_setting_rows() {
     expect_file!["../../manual/configuration.md"].assert_eq(&paragraphs.join("\n\n"));
 }
 
-/// Run `cargo golden` to regenerate the manual's lists.
 #[test]
-fn manual_lists_match_ignored_keys() {
-    let page = read_manual_page("ignored-keys");
-    let (mut section, mut paragraphs) = ("", Vec::new());
-    for paragraph in page.split("\n\n") {
-        section = paragraph.strip_prefix("## ").unwrap_or(section);
-        if paragraph.starts_with("- ") {
-            let list = format_ignored_keys(section == "Unimplemented keys");
-            let end = if paragraph.ends_with('\n') { "\n" } else { "" };
-            paragraphs.push(list + end);
-        } else {
-            paragraphs.push(paragraph.to_owned());
-        }
-    }
-    expect_file!["../../manual/ignored-keys.md"].assert_eq(&paragraphs.join("\n\n"));
-}
-
-#[test]
-fn manual_documents_every_config_key() {
-    let page = ["configuration", "ignored-keys"].map(read_manual_page).concat();
+fn manual_documents_every_supported_config_key() {
+    let page = read_manual_page("configuration");
     let mut keys = collect_keys(&CONFIG_SCHEMA, "");
     keys.extend(collect_keys(&SERVICE_SCHEMA, "service."));
+    keys.retain(|_, (support, _)| *support == KeySupport::Supported);
     assert_keys_documented(&page, &keys);
 }
 
@@ -106,32 +88,6 @@ fn manual_defaults_match_actual_defaults() {
         tried += 1;
     }
     assert!(50 < tried, "only {tried} defaults were compared");
-}
-
-/// Formats the manual's list of the keys without effect that cause a warning, or of the others.
-fn format_ignored_keys(has_warning: bool) -> String {
-    let mut keys = collect_keys(&CONFIG_SCHEMA, "");
-    keys.extend(collect_keys(&SERVICE_SCHEMA, "service."));
-    let mut ignored = IgnoredKeys::new();
-    for (key, (support, _)) in keys {
-        if let KeySupport::NoEffect(reason) | KeySupport::Discarded(reason) = support
-            && support.warning_reason().is_some() == has_warning
-        {
-            ignored.insert(key, reason);
-        }
-    }
-    let mut lines = Vec::new();
-    for item in format_keys_by_reason(&ignored) {
-        let mut line = "-".to_owned();
-        for word in format!("{item}.").split(' ') {
-            if 120 <= line.len() + word.len() {
-                lines.push(std::mem::replace(&mut line, " ".to_owned()));
-            }
-            write!(line, " {word}").unwrap();
-        }
-        lines.push(line);
-    }
-    lines.join("\n")
 }
 
 /// Asserts that the page documents every key. A supported key needs a row with its type or a

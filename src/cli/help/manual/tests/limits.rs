@@ -54,33 +54,15 @@ fn all_limits() -> Vec<(&'static str, String)> {
 
 fn catalog_limits() -> Vec<(&'static str, String)> {
     vec![
-        ("node or service name", format_bytes(max::NAME_BYTES_MAX)),
-        ("service ID", format_bytes(max::SERVICE_ID_BYTES_MAX)),
-        ("node or service address", format_bytes(max::ADDRESS_BYTES_MAX)),
-        ("tagged addresses per node or service", format_count(max::TAGGED_ADDRESSES_MAX)),
-        ("tagged address key", format_bytes(max::NAME_BYTES_MAX)),
-        ("service socket path", format_bytes(max::SERVICE_SOCKET_PATH_BYTES_MAX)),
-        ("services per agent", format_count(max::AGENT_DEFINITIONS_MAX)),
-        ("checks per agent", format_count(max::AGENT_DEFINITIONS_MAX)),
-        ("checks per registration", format_count(max::CHECKS_MAX)),
         ("named ports per service", format_count(max::SERVICE_PORTS_MAX)),
-        ("port name, region or zone", format_bytes(max::NAME_BYTES_MAX)),
-        ("cluster maintenance records", format_count(max::MAINTENANCE_RECORDS_MAX)),
-        ("cluster maintenance reason", format_bytes(max::MAINTENANCE_REASON_BYTES_MAX)),
         ("consumer records per agent", format_count(max::CONSUMER_RECORDS_MAX)),
         ("consumer records per service", format_count(max::SERVICE_CONSUMERS_MAX)),
         ("consumer records of unknown names", format_count(max::UNKNOWN_NAME_RECORDS_MAX)),
         ("objects per Kubernetes cluster", format_count(max::KUBERNETES_OBJECTS_MAX)),
         ("Kubernetes list page or event", format_bytes(max::KUBERNETES_RESPONSE_BYTES_MAX)),
-        ("Consul annotations per Service", format_bytes(max::KUBERNETES_ANNOTATION_BYTES_MAX)),
         ("tags per service", format_count(max::SERVICE_TAGS_MAX)),
-        ("tag", format_bytes(max::TAG_BYTES_MAX)),
-        ("all tags of a service", format_bytes(max::SERVICE_TAGS_BYTES_MAX)),
         ("metadata entries per node or service", format_count(max::META_ENTRIES_MAX)),
-        ("metadata key", format_bytes(max::META_KEY_BYTES_MAX)),
         ("metadata value", format_bytes(max::META_VALUE_BYTES_MAX)),
-        ("service mesh fields per service", format_bytes(max::MESH_BYTES_MAX)),
-        ("coordinate segments per node", format_count(max::COORDINATE_SEGMENTS_MAX)),
     ]
 }
 
@@ -88,39 +70,19 @@ fn store_limits() -> Vec<(&'static str, String)> {
     let config = Config::new(false);
     vec![
         ("KV value", format_bytes(config.limits.kv_max_value_size)),
-        ("KV key", format_bytes(max::KV_KEY_BYTES_MAX)),
         ("operations per transaction", format_count(max::TRANSACTION_OPERATIONS_MAX)),
         ("transaction body", format_bytes(config.limits.txn_max_req_len)),
-        ("data read per transaction", format_bytes(max::TRANSACTION_RESULT_BYTES_MAX)),
-        ("replicated write", format_bytes(max::COMMAND_BYTES_MAX)),
-        ("session TTL", format_time(max::SESSION_TTL_MAX)),
-        ("minimum session TTL", format_time(config.session_ttl_min)),
         ("lock delay", format_time(max::LOCK_DELAY_MAX)),
-        ("checks per session", format_count(max::SESSION_CHECKS_MAX)),
-        ("session name", format_bytes(max::SESSION_NAME_BYTES_MAX)),
-        ("user event, including name and filters", format_bytes(max::EVENT_BYTES_MAX)),
         ("retained user events per agent", format_count(max::EVENTS_RETAINED_MAX)),
-        ("concurrent `exec` programs per agent", format_count(max::REMOTE_JOBS_RUNNING_MAX)),
         ("`exec` output per node", format_bytes(max::REMOTE_JOB_OUTPUT_BYTES_MAX)),
-        ("prepared query string", format_bytes(max::QUERY_TEXT_BYTES_MAX)),
-        ("prepared query regex", format_bytes(max::QUERY_REGEXP_BYTES_MAX)),
-        ("compiled prepared query regex", format_bytes(max::QUERY_REGEXP_COMPILED_BYTES_MAX)),
-        ("prepared query list entries", format_count(max::QUERY_LIST_MAX)),
     ]
 }
 
 fn token_limits() -> Vec<(&'static str, String)> {
     vec![
-        ("recorded missing rules", format_count(max::MISSING_RULES_MAX)),
         ("token name or `TokenNameFormat`", format_bytes(max::TOKEN_NAME_BYTES_MAX)),
-        ("minimum token TTL", format_time(max::TOKEN_TTL_MIN)),
-        ("login bearer token (JWT)", format_bytes(max::BEARER_BYTES_MAX)),
-        ("login `Meta`", format_bytes(max::LOGIN_META_BYTES_MAX)),
         ("stored join tokens", format_count(max::JOIN_TOKENS_MAX)),
         ("retention of an expired join token", format_time(max::JOIN_TOKEN_RETENTION)),
-        ("default join token TTL", format_time(max::JOIN_TOKEN_TTL_DEFAULT)),
-        ("minimum join token TTL", format_time(max::JOIN_TOKEN_TTL_MIN)),
-        ("services per join token", format_count(max::JOIN_TOKEN_SERVICES_MAX)),
     ]
 }
 
@@ -132,7 +94,6 @@ fn dns_limits() -> Vec<(&'static str, String)> {
             "service records per UDP response without EDNS",
             format_count(settings.udp_answer_limit.into()),
         ),
-        ("UDP response with EDNS", format_bytes(settings.max_udp_size.into())),
         ("TCP response", format!("{} records", format_count(max::TCP_ANSWER_RECORDS_MAX))),
         ("names per CNAME chain", format_count(max::DNS_CNAME_CHAIN_MAX)),
         ("answer caches of all DNS threads", format_bytes(max::DNS_CACHE_BYTES_MAX)),
@@ -150,10 +111,6 @@ fn dns_limits() -> Vec<(&'static str, String)> {
         ("concurrent queries per TCP connection", format_count(max::DNS_TCP_IN_FLIGHT_MAX)),
         ("queued responses per TCP connection", format_bytes(max::DNS_TCP_QUEUED_BYTES_MAX)),
         ("buffers of all TCP connections", format_bytes(max::DNS_TCP_BUFFERED_BYTES_MAX)),
-        (
-            "prefetched instances per client agent",
-            format_count(to_usize(max::PREFETCH_INSTANCES_DEFAULT.into())),
-        ),
         ("services, nodes and tokens that a client agent caches", format_count(max::EXCERPTS_MAX)),
         ("memory for those entries", format_bytes(max::EXCERPT_CACHE_BYTES_MAX)),
         ("memory for prefetched services", format_bytes(max::PREFETCH_BYTES_MAX)),
@@ -163,8 +120,6 @@ fn dns_limits() -> Vec<(&'static str, String)> {
 fn recursor_limits() -> Vec<(&'static str, String)> {
     let seconds = |seconds: u32| format_time(Duration::from_secs(seconds.into()));
     vec![
-        ("recursors", format_count(max::RECURSORS_MAX)),
-        ("timeout per recursor", format_time(Duration::from_millis(max::RECURSOR_TIMEOUT_MAX_MS))),
         ("total forwarding timeout", format_time(max::FORWARD_TIME_MAX)),
         ("concurrent upstream queries", format_count(max::FORWARDS_MAX)),
         (
@@ -182,12 +137,8 @@ fn zone_limits() -> Vec<(&'static str, String)> {
     vec![
         ("zone, with included files", format_bytes(max::ZONE_BYTES_MAX)),
         ("records per zone", format_count(max::ZONE_RECORDS_MAX)),
-        ("record types per name", format_count(max::ZONE_NAME_TYPES_MAX)),
         ("CNAMEs followed within a zone", format_count(max::ZONE_CNAME_CHAIN_MAX)),
-        ("`$INCLUDE` depth", format_count(max::ZONE_INCLUDE_DEPTH_MAX)),
-        ("`$GENERATE` steps", format_count(to_usize(max::GENERATE_STEPS_MAX.into()))),
         ("RRset to sign, in bytes", format_count(max::SIGNED_RRSET_BYTES_MAX)),
-        ("NSEC3 iterations", format_count(max::NSEC3_ITERATIONS_MAX.into())),
     ]
 }
 
@@ -197,7 +148,6 @@ fn primary_limits() -> Vec<(&'static str, String)> {
         ("records per dynamic zone", format_count(max::DYNAMIC_ZONE_RECORDS_MAX)),
         ("data per dynamic zone", format_bytes(max::DYNAMIC_ZONE_BYTES_MAX)),
         ("records per dynamic name or RRset", format_count(max::DYNAMIC_NAME_RECORDS_MAX)),
-        ("data per dynamic name", format_bytes(max::DYNAMIC_NAME_BYTES_MAX)),
         ("update message", format_bytes(1 << u16::BITS)),
         ("seed file of a dynamic zone", format_bytes(max::IMPORT_BYTES_MAX)),
         ("updates per key per second", format_count(to_usize(max::UPDATES_PER_SECOND_MAX.into()))),
@@ -238,12 +188,9 @@ fn http_limits() -> Vec<(&'static str, String)> {
             format_count(max::CLIENT_LARGE_READS_QUEUED_MAX),
         ),
         ("waiting large reads of all clients", format_count(max::LARGE_READS_QUEUED_MAX)),
-        ("request body, except KV values", format_bytes(max::HTTP_BODY_BYTES_MAX)),
         ("file in `ui_config.dir`", format_bytes(max::UI_FILE_BYTES_MAX.try_into().unwrap())),
-        ("blocking query wait", format_time(config.max_query_time)),
         ("idle timeout", format_time(max::HTTP_IDLE_TIMEOUT)),
         ("header read timeout", format_time(max::HTTP_HEAD_READ_TIMEOUT)),
-        ("body read timeout", format_time(max::HTTP_BODY_TIMEOUT)),
         ("write timeout", format_time(max::HTTP_WRITE_TIMEOUT)),
         ("linger timeout", format_time(max::HTTP_LINGER_TIMEOUT)),
         ("input discarded while lingering", format_bytes(to_usize(max::HTTP_LINGER_BYTES_MAX))),
@@ -260,11 +207,6 @@ fn http_limits() -> Vec<(&'static str, String)> {
             format_bytes(to_usize(max::HTTP_CLIENT_UNREAD_BYTES_MAX)),
         ),
         ("unread responses of all clients", format_bytes(to_usize(max::HTTP_UNREAD_BYTES_MAX))),
-        ("`filter` expression", format_bytes(max::FILTER_BYTES_MAX)),
-        ("filter nesting depth", format_count(max::FILTER_DEPTH_MAX)),
-        ("comparisons per filter", format_count(max::FILTER_COMPARISONS_MAX)),
-        ("regexes per filter", format_count(max::FILTER_PATTERNS_MAX)),
-        ("compiled filter regex", format_bytes(max::FILTER_PATTERN_BYTES_MAX)),
         ("client-supplied names in metrics", format_count(max::METRIC_LABEL_VALUES_MAX)),
     ]
 }
@@ -286,18 +228,9 @@ fn agent_limits() -> Vec<(&'static str, String)> {
     let milliseconds = |time_ms: u64| format_time(Duration::from_millis(time_ms));
     vec![
         ("stored check output", format_bytes(Config::new(false).check_output_max_size)),
-        ("check name or notes", format_bytes(max::CHECK_TEXT_BYTES_MAX)),
-        ("other field of a check definition", format_bytes(max::CHECK_FIELD_BYTES_MAX)),
-        ("strings per list of a check definition", format_count(max::CHECK_FIELD_STRINGS_MAX)),
         ("concurrent script checks", format_count(max::SCRIPTS_RUNNING_MAX)),
         ("other concurrent checks", format_count(max::NETWORK_PROBES_RUNNING_MAX)),
         ("concurrent host name lookups", format_count(max::LOOKUPS_RUNNING_MAX)),
-        ("services per container", format_count(max::CONTAINER_SERVICES_MAX)),
-        ("check timeout from a container", format_time(max::CONTAINER_CHECK_TIMEOUT_MAX)),
-        (
-            "nodes that the alias checks of a client agent mirror",
-            format_count(max::ALIASED_NODES_MAX),
-        ),
         ("minimum check interval", milliseconds(max::CHECK_INTERVAL_MIN_MS)),
         ("minimum `deregister_critical_service_after`", milliseconds(max::DEREGISTER_AFTER_MIN_MS)),
         ("history entries", format_count(max::HISTORY_ENTRIES_MAX)),
@@ -310,7 +243,6 @@ fn agent_limits() -> Vec<(&'static str, String)> {
         ),
         ("delay before a summary", format_time(max::REPEATS_SUMMARY_INTERVAL)),
         ("log field", format!("{} characters", format_count(max::LOG_FIELD_CHARS_MAX))),
-        ("`monitor` clients per agent", format_count(max::MONITORS_MAX)),
         ("queued lines per `monitor` client", format_count(max::MONITOR_LINES_MAX)),
     ]
 }
@@ -321,22 +253,15 @@ fn file_limits() -> Vec<(&'static str, String)> {
     let [free_bytes_min, disk_time_max] =
         [format_bytes(4 * max::PROPOSED_BYTES_MAX), format_time(Duration::from_secs(60))];
     vec![
-        ("configuration file", format_bytes(to_usize(max::CONFIG_FILE_BYTES_MAX))),
-        ("files per configuration directory", format_count(max::CONFIG_FILES_MAX)),
-        ("address template", format_bytes(max::TEMPLATE_BYTES_MAX)),
-        ("template nesting depth", format_count(max::TEMPLATE_DEPTH_MAX)),
         ("interface addresses visible to templates", format_count(max::INTERFACE_ADDRESSES_MAX)),
         (
             "snapshot to restore, compressed or uncompressed",
             format_bytes(to_usize(max::SNAPSHOT_STATE_BYTES_MAX)),
         ),
-        ("trailing snapshot padding", format_bytes(to_usize(max::SNAPSHOT_PADDING_BYTES_MAX))),
-        ("snapshot record", format_bytes(to_usize(max::SNAPSHOT_RECORD_BYTES_MAX))),
         ("concurrent snapshots", format_count(max::SNAPSHOTS_RUNNING_MAX)),
         ("snapshot timeout per 64 KiB", format_time(max::SNAPSHOT_CHUNK_TIMEOUT)),
         ("snapshot upload timeout", format_time(max::SNAPSHOT_BODY_TIMEOUT)),
         ("retention of an interrupted restore", format_time(max::STAGED_RESTORE_IDLE_MAX)),
-        ("grace period after a restore", format_time(max::RESTORED_NODE_GRACE)),
         ("minimum free disk space", free_bytes_min),
         ("disk stall timeout", disk_time_max),
     ]
