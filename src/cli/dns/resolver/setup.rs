@@ -120,11 +120,7 @@ impl ResolverKind {
         };
         let restart = self.restart_hint();
         let rest = match self {
-            Self::SystemdResolved => {
-                format!(
-                    "# Move other servers in a global `DNS=` to the settings of their links.\n{restart}"
-                )
-            }
+            Self::SystemdResolved => format!("{RESOLVED_LINKS_HINT}\n{restart}"),
             Self::Dnsmasq | Self::Unbound => restart,
             Self::Bind => {
                 format!("{BIND_RECORD_LIMIT_REMEDY}\n{}", self.dnssec_exemption_instructions(agent))
@@ -198,6 +194,12 @@ stub-zone:
         format!("# Then run: systemctl restart {}", self.program_name())
     }
 }
+
+/// systemd-resolved treats its global servers as interchangeable, and sends them every name that
+/// matches no routing domain.
+const RESOLVED_LINKS_HINT: &str = "\
+# Move other servers in a global `DNS=` to the settings of their links.
+# Set `Domains=~.` on the link with your usual DNS servers, or the agent also receives all other names.";
 
 const RECURSORS_HINT: &str = "# The agent needs `recursors` to answer for all other names.";
 
