@@ -4,8 +4,8 @@
     cargo build --release
     tests/bench/cluster.py [--consul PATH] [--rounds 3] [--only failover,rates]
 
-All servers run on loopback with default settings and keep their state on disk. Every part of a round has a cluster of its
-own, and the two programs take turns. The table shows medians. `cargo bench --bench http` is the load generator.
+All servers run on loopback with `raft_multiplier = 1` and keep their state on disk. Every part of a round has a cluster
+of its own, and the two programs take turns. The table shows medians. `cargo bench --bench http` is the load generator.
 """
 
 import argparse
@@ -112,6 +112,8 @@ PARTS = {"founding": lambda *_: {}, "failover": failover, "rates": rates, "memor
 
 def measure(binary, part, options):
     with tempfile.TemporaryDirectory(prefix="cluster-") as folder, Cluster(binary, folder) as cluster:
+        for server in cluster.servers:
+            server.extra_flags.append("-hcl=performance { raft_multiplier = 1 }")
         founded = {"first write after the third start (ms)": cluster.form() * 1000}
         cluster.wait_until_whole()
         return founded | PARTS[part](cluster, options)

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the Rust benchmarks `dns` and `http`, and prints their rounds as the manual's tables.
 
-    tests/bench/run dns dns-ratios http
+    tests/bench/run dns http
 
 The Rust benchmark receives all flags that are not listed here.
 """
@@ -34,28 +34,29 @@ def collect(command: list[str], pattern: str) -> list[tuple[str, ...]]:
 
 
 def dns(command: list[str]) -> None:
-    peers = {"knot": shutil.which("knotd"), "nsd": shutil.which("nsd"), "consul": "--consul" in command}
-    columns = ",".join(["lictor", "echo", *filter(peers.get, peers)])
-    flags = ["--columns", columns, "--only", "a3,srv3,nxdomain,random,a1300,srv1300,miss,miss-srv,tcp"]
-    rounds = defaultdict(list)
+    found = {"echo": True, "Knot": shutil.which("knotd"), "NSD": shutil.which("nsd"), "Consul": "--consul" in command}
+    peers = [name for name in found if found[name]]
+    flags = ["--columns", ",".join(["lictor", *peers]).lower(), "--only", "a3,srv3,nxdomain,random,a1300,miss,tcp"]
+    costs: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for title, server, nanoseconds in collect(command + flags, DNS_LINE):
         # The zones of Knot and NSD never change.
         if "after a change" not in title or server not in ("Knot", "NSD"):
-            rounds[server].append({title: int(nanoseconds) / 1_000})
-    show(rounds, has_ratios=False)
+            costs[title][server].append(int(nanoseconds) / 1_000)
+    print_table(["query", "lictor (µs)", *(f"{peer} ÷ lictor" for peer in peers)], [
+        [title, format_number(statistics.median(it["lictor"])),
+         *(format_ratio(it[peer], it["lictor"]) for peer in peers)]
+        for title, it in costs.items()])
 
 
-def ratios(command: list[str]) -> None:
-    lines = []
-    for scenario, peer in [("a3", "echo"), *([("nxdomain", "Knot")] if shutil.which("knotd") else [])]:
-        results = collect([*command, "--only", scenario, "--columns", f"lictor,{peer.lower()}"], DNS_LINE)
-        costs = [[int(ns) / 1_000 for _, server, ns in results if server == name] for name in ("lictor", peer)]
-        pairs = sorted(own / other for own, other in zip(*costs, strict=True))
-        # The number of pairs below the true median is binomial, with a standard deviation of √n / 2.
-        outside = max(0, int((len(pairs) - 1.96 * math.sqrt(len(pairs)) - 1) / 2))
-        lines.append([results[0][0], peer, *(format_number(statistics.median(it)) for it in costs),
-                      f"{statistics.median(pairs):.2f}", f"{pairs[outside]:.2f} to {pairs[-1 - outside]:.2f}"])
-    print_table(["query", "peer", "lictor (µs)", "peer (µs)", "lictor ÷ peer", "95 % confidence interval"], lines)
+def format_ratio(peer: list[float], own: list[float]) -> str:
+    """Formats the median of the rounds' ratios, with its 95 % confidence interval."""
+    if not peer:
+        return "–"
+    ratios = sorted(other / cost for other, cost in zip(peer, own, strict=True))
+    # The number of rounds below the true median is binomial, with a standard deviation of √n / 2.
+    outside = max(0, int((len(ratios) - 1.96 * math.sqrt(len(ratios)) - 1) / 2))
+    median, low, high = map(format_number, [statistics.median(ratios), ratios[outside], ratios[-1 - outside]])
+    return f"{median} ({low}–{high})"
 
 
 def http(command: list[str]) -> None:
@@ -67,7 +68,7 @@ def http(command: list[str]) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parts = {"dns": dns, "ratios": ratios, "http": http}
+    parts = {"dns": dns, "http": http}
     parser.add_argument("part", choices=parts)
     parser.add_argument("--generator", metavar="PATH", required=True, help="the executable of the Rust benchmark")
     options, flags = parser.parse_known_args()
