@@ -1,4 +1,4 @@
-//! Checks the manual page `monitoring` with `promtool`: its configuration is valid, its alerts
+//! Checks the manual page `metrics` with `promtool`: its configuration is valid, its alerts
 //! fire, and agents export the metrics that the alerts use.
 
 use std::collections::BTreeSet;
@@ -72,9 +72,9 @@ fn agent_exports_metrics_used_by_alerts() {
     assert!(missing.is_empty(), "{missing:?}");
 }
 
-/// Returns the YAML code blocks of the manual page `monitoring`.
+/// Returns the YAML code blocks of the manual page `metrics`.
 fn documented_yaml_blocks() -> Vec<String> {
-    let page = fs::read_to_string(repository_root().join("src/manual/monitoring.md")).unwrap();
+    let page = fs::read_to_string(repository_root().join("src/manual/metrics.md")).unwrap();
     let blocks = page.split("```yaml\n").skip(1).map(|block| block.split("```").next().unwrap());
     blocks.map(str::to_owned).collect()
 }

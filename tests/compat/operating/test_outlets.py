@@ -68,7 +68,7 @@ class Outlets(Place):
         until(lambda: os.path.exists(f"{self.folder}/{client.process.pid}"), "the next run")
 
     def test_syslog_and_statsd_come_late(self):
-        dog = manual("monitoring", "dogstatsd_addr").replace("127.0.0.1", address(9))
+        dog = manual("metrics", "dogstatsd_addr").replace("127.0.0.1", address(9))
         plain = self.datagrams(socket.AF_INET, (address(8), 8125))
         server = self.agent(LICTOR, 1, SERVER.format(1), dog, f'statsd_addr = "{address(8)}:8125" syslog_facility = "daemon"')
         os.mkdir(f"{self.folder}/dev")

@@ -1,4 +1,4 @@
-# What the alerts of the page `monitoring` say of a cluster in trouble, and of one that is well.
+# What the alerts of the page `metrics` say of a cluster in trouble, and of one that is well.
 rule_files: [rules.yml]
 evaluation_interval: 1m
 tests:
