@@ -28,16 +28,16 @@ class Deploys(Place):
             start(number)
             client.put("agent/service/register", {"Name": "web", "ID": f"web-{number}", "Address": address(10 + number)})
         until(lambda: not request(), "unbound")
-        drain, _, back = manual("deploys", "-drain").split("&&")
+        drain, _, back = manual("deploys", "-drain").replace("-grace 35s", "-grace 2s").split("&&")
         with meanwhile(request) as results:
             for turn in range(int(os.environ.get("ROUNDS", 2))):
                 number = 1 + turn % 2
-                self.assertIn("TTL is 2s", self.sh(client, drain.replace("web-1", f"web-{number} -grace 2s")))
+                self.assertIn("TTL is 2s", self.sh(client, drain.replace("web", f"web-{number}")))
                 listening[number].close()
                 seen = len(results)
                 until(lambda: len(results) > seen + 5, "requests")
                 start(number)
-                self.sh(client, back.replace("web-1", f"web-{number}"))
+                self.sh(client, back.replace("web", f"web-{number}"))
         print(len(results), "requests")
         self.assertEqual(set(results), {None})
 
