@@ -12,6 +12,7 @@ import json
 import os
 import re
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -20,7 +21,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from hosts import DATA_DIR, LICTOR, TIMEOUT_SECONDS, Host, capture, concurrently, repeat, until
+from hosts import CONFIG_DIR, DATA_DIR, LICTOR, TIMEOUT_SECONDS, Host, capture, concurrently, repeat, until
 from isolation import Network, isolate
 from servers import ROOT, wait_until
 
@@ -38,11 +39,11 @@ def service(name):
     return f"""-hcl 'services = [{{ name = "{name}" port = 80 }}]'"""
 
 
-def from_page(part):
-    """Returns the block of commands on the page `production` that contains `part`."""
-    page = Path(ROOT, "src/manual/production.md").read_text()
-    (block,) = [block for block in re.findall(r"```sh\n(.*?)```", page, re.S) if part in block]
-    return block.strip()
+def from_page(part, page="production"):
+    """Returns the code block of a page that contains `part`. Of a transcript, it returns only the commands."""
+    text = Path(ROOT, f"src/manual/{page}.md").read_text()
+    (block,) = [block for block in re.findall(r"```\w[^\n]*\n(.*?)```", text, re.S) if part in block]
+    return "\n".join(re.findall(r"^\$ (.*(?:\n  .*)*)", block, re.M)) or block.strip()
 
 
 class ClusterTest(unittest.TestCase):
@@ -128,8 +129,11 @@ class ClusterTest(unittest.TestCase):
 
 class Production(ClusterTest):
     def follow_page(self):
-        """Runs the page's commands unchanged, and returns them and the secrets that the operator handles."""
+        """Runs the page's commands, and returns the enrolment commands and the operator's secrets."""
         init, invite = from_page("-init"), from_page("lictor invite -uses")
+        settings = re.sub(r"10\.0\.0\.(\d)", lambda it: self.servers[int(it[1]) - 1].address, from_page("retry_join"))
+        for host in self.members:
+            host.output(settings)
         self.first.start(init)
         server_token, client_token = self.first.output(invite).splitlines()
         self.token = (self.first.data / "management.token").read_text().strip()
@@ -170,6 +174,57 @@ class Production(ClusterTest):
             host.kill()
             host.start()
             self.wait_for_writes(host)
+
+    def create_tokens(self, part, page="production"):
+        return re.findall(r"SecretID: +(\S+)", self.first.output(from_page(part, page), self.token))
+
+    def serve_web(self, host):
+        """Starts the web server that the examples check. It exits with the test's process namespace."""
+        host.output("mkdir -p site; python3 -m http.server 8000 --bind 127.0.0.1 --directory site >/dev/null 2>&1 &")
+
+    def test_services_need_only_the_documented_tokens(self):
+        self.follow_page()
+        for host in self.clients:
+            self.serve_web(host)
+            host.output(from_page("web.json"), self.token)
+        self.wait_for_web(*self.members)
+        client = self.clients[0]
+        client.output("curl -fs http://127.0.0.1:8500/ui/")
+
+        (client.config / "web.json").write_text(from_page('"service"', "services"))
+        client.process.send_signal(signal.SIGHUP)
+        until(lambda: self.first.dig("v1.web.service.consul") == [client.address], "a reload without a token")
+
+        (deploy,) = self.create_tokens("-service-identity web")
+        for part in "services register", "service/register":
+            self.assertNotEqual(client.run(from_page(part, "services")).returncode, 0)
+            client.output(from_page(part, "services"), deploy)
+        until(lambda: "4 of 4" in client.output("lictor status web", deploy), "the new instances")
+        remove_file, deregister = from_page("deregister", "services").split("\n", 1)
+        client.output(remove_file.replace("conf", CONFIG_DIR), self.token)
+        client.output(deregister, deploy)
+        until(lambda: "1 of 1" in client.output("lictor status web", deploy), "the removal")
+
+    def test_watches_deliver_keys_and_problems(self):
+        self.follow_page()
+        client = self.clients[0]
+        writer, reader = self.create_tokens("app-write", "kv")
+        (monitoring,) = self.create_tokens("create -name monitoring")
+        for page, handler, token in ("watches", "write-motd", reader), ("monitoring", "notify-problems", monitoring):
+            script = self.directory / handler
+            source = from_page("#!/bin/sh", page).replace("/srv/app", ".")
+            script.write_text(re.sub("curl .*", "cat >>problems", source))
+            script.chmod(0o755)
+            watch = from_page("watches =", page).replace("/usr/local/bin", str(self.directory))
+            (client.config / f"{page}.hcl").write_text(watch.replace("SECRET_ID", token))
+        client.output("lictor reload", self.token)
+
+        client.output("lictor kv put app/motd hello", writer)
+        until(lambda: client.run("cat banner").stdout == "hello", "the value in the file")
+        until(lambda: "no problems" in client.run("cat problems").stdout, "the first notification")
+        client.output("rm problems")
+        self.servers[2].kill()
+        until(lambda: "one more server failure" in client.run("cat problems").stdout, "the second notification")
 
     def test_stranger_cannot_join_read_write_or_see_traffic(self):
         self.follow_page()

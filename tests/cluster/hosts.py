@@ -15,6 +15,7 @@ from servers import ROOT, wait_until
 LICTOR = Path(os.environ.get("LICTOR", Path(ROOT, "target/debug/lictor"))).resolve()
 TIMEOUT_SECONDS = 120
 DATA_DIR = "/var/lib/lictor"
+CONFIG_DIR = "/etc/lictor.d"
 # <linux/if_ether.h>: all protocols, in both directions.
 ETH_P_ALL = 3
 
@@ -30,17 +31,19 @@ def concurrently(action, items):
 
 
 class Host:
-    """Runs shell commands in which `lictor` is the tested binary and /var/lib/lictor is the host's data directory."""
+    """Runs shell commands in which `lictor` is the tested binary and DATA_DIR and CONFIG_DIR are the host's own."""
 
     def __init__(self, name, address, prefix, directory):
         self.name, self.address, self.prefix, self.directory = name, address, prefix, directory
         self.data, self.log_path = directory / name, directory / f"{name}.log"
+        self.config = directory / f"{name}.d"
         self.log_path.touch()
         self.command = self.process = None
 
     def _spawn(self, script, token=None, **options):
         environment = {"PATH": f"{self.directory}/bin:{os.environ['PATH']}", "CONSUL_HTTP_TOKEN": token or ""}
-        script = f"hostname {self.name}\n{script.replace(DATA_DIR, str(self.data))}"
+        script = script.replace(DATA_DIR, str(self.data)).replace(CONFIG_DIR, str(self.config))
+        script = f"hostname {self.name}\n{script}"
         command = [*self.prefix, "unshare", "--uts", "sh", "-ec", script]
         return subprocess.Popen(command, cwd=self.directory, env=environment, stdin=subprocess.DEVNULL, **options)
 

@@ -1,4 +1,4 @@
-"""Runs the code blocks of the tutorial and of two guides, in order, and compares their output.
+"""Runs the code blocks of the tutorial and of several guides, in order, and compares their output.
 
 Each page gets one shell in the sandbox of `tests/compat/resolver`, which has its own network, /etc and process
 namespace. The default ports are therefore free, and all processes exit with the shell.
@@ -12,7 +12,7 @@ import time
 import unittest
 from pathlib import Path
 
-from place import LICTOR, ROOT, until
+from place import LICTOR, MASTER, ROOT, until
 
 SANDBOX = Path(ROOT, "tests/compat/resolver/machine.sh")
 IS_RESOLVED_INSTALLED = os.path.exists("/lib/systemd/systemd-resolved")
@@ -37,16 +37,41 @@ class Pages(unittest.TestCase):
         self.check('systemctl restart systemd-resolved; sudo() { "$@"; }')
         self.run_page("tutorial")
 
+    def test_services(self):
+        self.run_page("services", {"Define a service in a file": self.wait_for_agent})
+
     def test_kv(self):
+        acl = f'acl {{ enabled = true default_policy = "deny" tokens {{ initial_management = "{MASTER}" }} }}'
+        self.check(f"export CONSUL_HTTP_TOKEN={MASTER}; lictor agent -dev -node n1 -hcl '{acl}' >agent.log 2>&1 &")
+        self.wait_for_agent()
+        create_token = "lictor acl token create -policy-name app-write -format json | jq -r .SecretID"
+        self.run_page("kv", {
+            "Keys": lambda: self.check(f"CONSUL_HTTP_TOKEN=$({create_token})"),
+            "Undo a mistake": lambda: self.check(f"lictor snapshot save -token {MASTER} backup.snap"),
+        })
+        self.check("cat color.conf", "blue\n")
+
+    def test_locks(self):
         self.check("lictor agent -dev -node n1 >agent.log 2>&1 &")
-        self.check("lictor status", "<...>\nconsul   1 of 1\n")
-        self.run_page("kv")
+        self.wait_for_agent()
+        self.run_page("locks")
 
     def test_queries(self):
         self.run_page("queries")
 
-    def run_page(self, page):
-        text = Path(ROOT, "src/manual", f"{page}.md").read_text()
+    def wait_for_agent(self):
+        self.check("lictor status", "<...>\nconsul   1 of 1\n")
+
+    def run_page(self, page, preparations=None):
+        """Runs a page. `preparations` maps a section's heading to a function that runs before that section."""
+        preparations = dict(preparations or {})
+        for section in Path(ROOT, "src/manual", f"{page}.md").read_text().split("\n## "):
+            if prepare := preparations.pop(section.splitlines()[0], None):
+                prepare()
+            self.run_section(section)
+        self.assertEqual(preparations, {})
+
+    def run_section(self, text):
         blocks = re.findall(r"(.*)\n\n```(.+)\n((?s:.*?))```", text)
         self.assertEqual(2 * len(blocks), text.count("```"))
         for introduction, language, block in blocks:
