@@ -1,6 +1,6 @@
 //! Defines why each unsupported configuration key is ignored, and what a site loses by that.
 //!
-//! The warnings and the lists in the manual are generated from these reasons.
+//! The warnings are generated from these reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -60,7 +60,7 @@ pub(crate) fn format_warnings(keys: &IgnoredKeys) -> Vec<String> {
 }
 
 /// Returns one line per reason, which starts with the keys that have this reason.
-pub(crate) fn format_keys_by_reason(keys: &IgnoredKeys) -> Vec<String> {
+fn format_keys_by_reason(keys: &IgnoredKeys) -> Vec<String> {
     let mut groups: BTreeMap<IgnoreReason, Vec<&String>> = BTreeMap::new();
     for (key, reason) in keys {
         groups.entry(*reason).or_default().push(key);

@@ -402,7 +402,7 @@ settings! {
         // Typed as a string, because a negative duration is valid here.
         /// `0s` disables Prometheus output
         "telemetry.prometheus_retention_time": Text, "on", Restart;
-        /// `host:port` of a [statsd server](monitoring.md#statsd)
+        /// `host:port` of a [statsd server](metrics.md#statsd)
         "telemetry.statsd_address": Text, "none", Restart;
         /// `host:port` or `unix:///path` of a DogStatsD server
         "telemetry.dogstatsd_addr": Text, "none", Restart;
