@@ -127,6 +127,6 @@ class Pods(Place):
                          "| kubectl replace -f -")
 
         self.start_servers("true")
-        self.kube.sh(manual("kubernetes", "secret generic join"))
+        self.kube.sh(manual("kubernetes", "store join"))
         self.token = self.read("volume-0/management.token").strip()
         self.replace_pods_and_lose_a_volume(repair)
