@@ -200,4 +200,5 @@ const LIFETIME_INTERVALS: u32 = 3;
 
 const LIFETIME_MIN: Duration = Duration::from_secs(30);
 
+/// The pause before the first retry. A script waits a second instead.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);

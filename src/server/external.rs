@@ -238,5 +238,6 @@ impl ExternalAccess {
 
 /// Two opinions are enough even if one server is down.
 const OPINIONS_MAX: usize = 2;
+/// The leader uses its own result if no server responds within the timeout plus twice this margin.
 const RPC_MARGIN: Duration = Duration::from_secs(2);
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(10);

@@ -381,6 +381,7 @@ async fn read_events(stream: &mut BodyReader) -> Result<Vec<EngineEvent>, Engine
 /// Delay between an event and the list request, so that one list covers a burst of events.
 const LIST_DELAY: Duration = Duration::from_millis(50);
 
+/// The services are also compared after each event and each reconnection.
 const FULL_COMPARISON_INTERVAL: Duration = Duration::from_secs(60);
 
 const POLL_PAUSE_MIN: Duration = Duration::from_millis(500);

@@ -61,4 +61,5 @@ impl TreeDeletion {
 
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// After this many lines, the server logs at most one line per `LINE_INTERVAL`.
 const BURST_LINES: u32 = 100;

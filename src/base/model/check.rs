@@ -298,6 +298,7 @@ pub struct CheckedService {
 pub const FIRST_RUN_MAX: Duration = Duration::from_secs(30);
 
 const UNMARKED_PROGRAM_RUN_MAX: Duration = Duration::from_secs(3);
+/// How long a new pod may be unready without an alarm, if its service has a healthy instance.
 const POD_START_MAX: Duration = Duration::from_secs(300);
 
 /// ID of the check that reports whether a node's agent is alive. It matches Consul's because

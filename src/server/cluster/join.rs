@@ -260,6 +260,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(4);
 /// Each live member beyond this number adds up to `DELAY_PER_MEMBER` before a join is repeated.
 const SMALL_POOL_MAX: usize = 16;
 
+/// In a pool without a server, each live member beyond 16 adds up to this delay to an attempt.
 const DELAY_PER_MEMBER: Duration = Duration::from_millis(500);
 
 /// Failed joins cause no warning for this long, because they are expected while servers start

@@ -71,5 +71,6 @@ fn describe(config: &KubernetesConfig, error: &str, next_step: &str) -> AgentPro
     AgentProblem::warning(&format!("kubernetes {name}"), &cause, next_step)
 }
 
+/// How often a follower tests its access to a cluster's API.
 const TEST_INTERVAL: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);

@@ -172,6 +172,7 @@ pub(super) const RETRY_DELAYS: Backoff =
 /// The backoff starts again after something has worked for this long.
 pub(super) const STABLE_AFTER: Duration = Duration::from_secs(10);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
+/// How often the leader tests a cluster's API.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Repairs a watch that has missed an event although its connection never failed.
 const LIST_INTERVAL: Duration = Duration::from_secs(3_600);
