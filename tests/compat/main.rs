@@ -35,6 +35,7 @@
 //!   manual.
 //! - `dnssec`: signed zones, with BIND's tools and a validating unbound.
 //! - `lookups`: real DNS clients, directly and behind resolvers, against every shape of service.
+//! - `applications`: that the manual's recipes lose no request in a deploy or after a crash.
 //! - `cluster`: the programs in `tests/cluster`.
 //! - `containers`: the tests in `tests/containers`, with Docker and Podman. They need root.
 //! - `page`: the web UI in a browser.
@@ -92,6 +93,8 @@ mod names;
 mod dnssec;
 
 mod lookups;
+
+mod applications;
 
 mod kubernetes;
 
