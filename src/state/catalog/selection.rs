@@ -170,8 +170,13 @@ impl<'a> Selection<'a> {
         if let Some(verdict) = criteria.mismatch(instance) {
             return verdict;
         }
-        if !instance.eligibility().is_in_dns(criteria.only_passing, self.failing_open.is_some()) {
-            return criteria.health().exclusion(instance).unwrap_or(Verdict::BadAddress);
+        // Only a service that fails open pays for deriving the causes of failures.
+        let fails_open =
+            || self.failing_open.is_some() && instance.eligibility() != Eligibility::Never;
+        match criteria.health().exclusion(instance) {
+            Some(verdict) if !fails_open() => return verdict,
+            None if !instance.has_usable_address() => return Verdict::BadAddress,
+            _ => {}
         }
         let rank = self.rank(instance);
         if self.best.priority < rank.priority {
@@ -228,7 +233,8 @@ impl InstanceCriteria<'_> {
     }
 
     /// Returns whether the instance suffices to make the name resolve, whatever the state of the
-    /// others: it is healthy, or the service fails open at the latest when no instance is.
+    /// others: it is healthy, or the service fails open at the latest when no instance is. A bad
+    /// address gives NODATA instead of NXDOMAIN, because another datacenter may get the WAN address.
     #[must_use]
     pub fn makes_name_resolve(&self, instance: &Instance) -> bool {
         self.exclusion(instance).is_none_or(|verdict| {
