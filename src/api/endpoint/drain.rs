@@ -100,7 +100,8 @@ fn is_last_drained(
 ) -> bool {
     let all = || service.instances.values();
     let remaining = || all().filter(|it| !is_drained(it));
-    let is_healthy = |it: &Arc<Instance>| criteria.exclusion(it).is_none();
+    let is_healthy =
+        |it: &Arc<Instance>| criteria.exclusion(it).is_none() && it.has_usable_address();
     if all().any(is_healthy) {
         return !remaining().any(is_healthy);
     }

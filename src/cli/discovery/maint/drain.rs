@@ -83,7 +83,7 @@ pub(super) fn wait_until_drained(
             sleep(total.0);
             // The maintenance may have been disabled in the meantime.
             if fetch_drain_report(client, flags)?.is_out {
-                return output.print_line("Drained: the process may be stopped now");
+                return output.print_line(&format!("Drained: the process may be stopped now, unless a client caches addresses for over {total}"));
             }
             break;
         }
