@@ -266,7 +266,7 @@ const BATCH_DELAY: Duration = Duration::from_millis(25);
 const SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// After a crash, at most this much of the preceding time is unknown.
-const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(60);
+const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 const FINAL_SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 

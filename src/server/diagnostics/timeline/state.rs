@@ -138,9 +138,12 @@ impl RecorderState {
             if !*is_recorded && ELECTION_TIME_MAX <= now.since(*since) {
                 *is_recorded = true;
                 let at = EventPosition { time: now, ..EventPosition::default() };
-                let (kind, action) = (EventKind::Leaderless, "no leader".to_owned());
                 self.save_coverage(Duration::ZERO);
-                self.record(ServiceEvent { at, kind, action, ..ServiceEvent::default() });
+                self.record(ServiceEvent {
+                    at,
+                    action: "no leader".to_owned(),
+                    ..ServiceEvent::default()
+                });
                 self.period = None;
             }
             return;

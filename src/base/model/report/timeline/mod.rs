@@ -72,8 +72,6 @@ pub enum EventKind {
     Resolved,
     /// An operator has confirmed that the service is gone on purpose.
     Dismissed,
-    /// The server has no leader, which explains the gap in its coverage.
-    Leaderless,
     /// An instance changed without entering or leaving DNS. Unknown kinds from later versions also
     /// deserialize to this.
     #[default]
@@ -188,6 +186,12 @@ impl TimelineExtract {
 }
 
 impl ServiceEvent {
+    /// Returns whether the event explains a gap in a server's coverage. No other event lacks a subject.
+    /// It has no kind of its own, because version 0.15.0 would not preserve that after a rollback.
+    fn is_leader_loss(&self) -> bool {
+        self.service.is_none() && self.id.is_empty()
+    }
+
     fn transition(&self) -> Option<[Eligibility; 2]> {
         self.eligibility.or(match self.kind {
             EventKind::Entered => Some([Eligibility::Never, Eligibility::Passing]),
@@ -210,7 +214,7 @@ impl ServiceEvent {
             EventKind::Failover => "failed over",
             EventKind::Changed | EventKind::Observed => "changed",
             EventKind::Crashed => "crashed",
-            EventKind::Problem | EventKind::Leaderless => "has a problem",
+            EventKind::Problem => "has a problem",
             EventKind::Resolved => "no longer has this problem",
             EventKind::Dismissed => "is gone on purpose",
         };

@@ -121,8 +121,7 @@ impl TimelineStore {
         is_listed: impl Fn(&ServiceName) -> bool,
     ) -> TimelineExtract {
         let events = self.timelines.get(&query.service).into_iter().flat_map(Timeline::events);
-        let (leaderless, events): (Vec<_>, Vec<_>) =
-            events.partition(|it| it.kind == EventKind::Leaderless);
+        let (leaderless, events): (Vec<_>, Vec<_>) = events.partition(|it| it.is_leader_loss());
         let mut events = events.into_iter().rev().filter(|it| query.from <= it.at.time);
         let mut extract = TimelineExtract {
             coverage: self.coverage.clone().into_iter().collect(),
@@ -205,10 +204,11 @@ impl Timeline {
     }
 
     fn has_outage(&self) -> bool {
-        self.events().zip(self.events().skip(1)).any(|(event, next)| {
-            OUTAGE_MIN <= next.at.time.since(event.at.time)
-                && event.counts.is_some_and(|it| it.in_dns + it.starting == 0 && 0 < it.instances)
-        })
+        let steps = || self.events().filter_map(|it| Some((it.at.time, it.counts?)));
+        let down = steps()
+            .zip(steps().skip(1))
+            .filter(|((_, it), _)| it.in_dns + it.starting == 0 && 0 < it.instances);
+        OUTAGE_MIN <= down.map(|((start, _), (end, _))| end.since(start)).sum::<Duration>()
     }
 
     fn is_finished_job(&self) -> bool {

@@ -133,12 +133,8 @@ fn availability_begins_with_the_first_result_or_when_that_is_overdue() {
 
 #[test]
 fn gap_is_reported_only_if_no_server_had_a_leader() {
-    let leaderless = |second| ServiceEvent {
-        kind: EventKind::Leaderless,
-        service: None,
-        counts: None,
-        ..step("-", second, 0, 0)
-    };
+    let leaderless =
+        |second| ServiceEvent { service: None, counts: None, ..step("-", second, 0, 0) };
     let cut_off = store(&[(0, 5), (30, 40), (80, 100)], [leaderless(8), leaderless(43)]);
     let query = TimelineQuery { service: None, from: Now(10_000) };
     let extracts = [cut_off, store(&[(30, 70)], [])].map(|it| it.extract(&query, |_| true));
@@ -161,4 +157,38 @@ fn event_that_an_older_server_numbers_differently_is_listed_once() {
     let older = store(&[(0, 100)], [event.clone()]);
     event.at.number += 1;
     assert_eq!(read(&[&older, &store(&[], [event])]), "Up 90; 1 events");
+}
+
+#[test]
+fn short_lived_service_is_listed_if_its_outages_add_up() {
+    for (removed_at, is_listed) in [(29, false), (32, true)] {
+        let steps = [(15, 1, 1), (20, 0, 1), (26, 0, 2), (removed_at, 0, 0)];
+        let store = store(&[(0, 100)], steps.map(|it| step("job", it.0, it.1, it.2)));
+        let extract = store.extract(&TimelineQuery { service: None, from: Now(0) }, |_| false);
+        assert_eq!(extract.steps.contains_key(&name("job")), is_listed, "{removed_at}");
+    }
+}
+
+#[test]
+fn instances_that_fail_open_in_one_command_never_leave_dns() {
+    let failure = |failing| ServiceEvent {
+        kind: EventKind::Left,
+        eligibility: Some([Eligibility::Passing, Eligibility::Failing]),
+        counts: Some(InstanceCounts {
+            in_dns: 2 - failing,
+            instances: 2,
+            failing,
+            ..InstanceCounts::default()
+        }),
+        ..step("web", 20, 0, 0)
+    };
+    let mut extract =
+        TimelineExtract { events: vec![failure(2), failure(1)], ..TimelineExtract::default() };
+    let mut policy = SelectionPolicy::default();
+    policy.fail_open.insert("web", Some(0));
+    extract.apply_settings(false, &policy);
+    assert_eq!(
+        extract.events.iter().map(|it| it.kind).collect::<Vec<_>>(),
+        [EventKind::Changed; 2]
+    );
 }
