@@ -56,6 +56,10 @@ fn failed_watch_handler_is_a_notice_until_it_succeeds() {
     let has_notice =
         || wait_for_status(&agent, "", 0, "OK: no problems").contains("watch handler failed");
     wait_until("the notice appears", has_notice);
+    // The CLI of 0.15.0 counts each entry of `notices` as a problem.
+    let report: Value = serde_json::from_str(&agent.http_ok("GET", "/v1/agent/self", "")).unwrap();
+    assert!(report["Stats"]["advisories"]["failed_watches"].is_string());
+    assert!(report["Stats"]["notices"]["failed_watches"].is_null());
     agent.http_ok("PUT", "/v1/kv/k", "1");
     wait_until("the notice ends", || !has_notice());
 }

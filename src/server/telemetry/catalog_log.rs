@@ -188,3 +188,26 @@ fn log_repeat_summary(summary: &RepeatSummary<LogSubject>) {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn new_probe_is_logged_with_its_result_and_a_ttl_check_at_once() {
+        let check = |interval: Option<&str>, has_result: bool| -> Check {
+            let check = json!({
+                "node": "n1", "id": "c", "status": HealthStatus::Critical, "has_result": has_result,
+                "settings": interval.map(|it| json!({"interval": it})),
+            });
+            serde_json::from_value(check).unwrap()
+        };
+        let (starting, failed) = (check(Some("5s"), false), check(Some("5s"), true));
+        assert!(!has_new_result(None, &starting));
+        assert!(has_new_result(Some(&starting), &failed));
+        assert!(!has_new_result(Some(&failed), &failed));
+        assert!(has_new_result(None, &check(None, false)));
+    }
+}

@@ -189,3 +189,28 @@ fn format_seconds(seconds: f64) -> String {
 const OUTAGES_MAX: usize = 10;
 
 const EVENTS_MAX: usize = 40;
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn restart_of_the_servers_does_not_split_an_outage() {
+        let periods =
+            [("down", 0), ("unknown", 1), ("down", 2), ("up", 3)].map(|(state, minute)| {
+                json!({
+                    "From": format!("2026-01-02T03:0{minute}:00Z"), "Seconds": 60, "State": state,
+                    "InDNS": u8::from(state == "up"), "Instances": 1, "Maintenance": 0,
+                })
+            });
+        let services = json!([{
+            "Service": "web", "DownSeconds": 120, "MaintenanceSeconds": 0, "UnknownSeconds": 60,
+            "Periods": periods,
+        }]);
+        let services = serde_json::from_value(services).unwrap();
+        let report = TimelineReport { services, ..TimelineReport::default() };
+        assert_eq!(render_outages(&report, false)[0], "01-02 03:00:00  for 2m  web was down");
+    }
+}
