@@ -48,8 +48,10 @@ impl LeaderTask for LeaderDuties {
         let mut verdicts = self.liveness.subscribe();
         // After a restart, the catalog is complete only once the log has been applied.
         _ = term.raft.read_barrier(ReadConsistency::Lease).await;
+        let last_removal = || term.reader.load().table_revisions().node_extinction;
         while term.is_current() {
             self.sync_catalog_with_gossip_members(term).await;
+            let known_removal = last_removal();
             let interval = if self.liveness.is_gossip_blocked() {
                 NEW_NODE_POLL_INTERVAL
             } else {
@@ -63,6 +65,9 @@ impl LeaderTask for LeaderDuties {
                 }
                 Ok(()) = verdicts.changed() => {}
                 () = tokio::time::sleep(interval) => {}
+            }
+            if known_removal != last_removal() {
+                tokio::time::sleep(LEAVE_ANNOUNCEMENT_DELAY).await;
             }
         }
     }
@@ -179,3 +184,7 @@ fn log_member_change(member: &NodeName, status: HealthStatus) {
 
 /// While gossip is blocked, no change of the members announces a new node.
 const NEW_NODE_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// An agent removes its node just before it announces its leave. The leader waits this long, so that it
+/// does not register the node again.
+const LEAVE_ANNOUNCEMENT_DELAY: Duration = Duration::from_millis(100);

@@ -153,3 +153,13 @@ async fn enrolled_machine_that_left_is_a_notice_until_it_returns() {
     cluster.run("wait 10").await;
     assert!(notices().await.is_null());
 }
+
+#[tokio::test(start_paused = true)]
+async fn node_that_leaves_is_deregistered_once() {
+    let cluster = TestCluster::start(1, Protection::None).await;
+    cluster.run("a1 agent/leave; wait 5").await;
+    let response = cluster.server().send_as("", "GET /v1/agent/history", b"").await.unwrap().json();
+    let entries = response["Changes"].as_array().unwrap().iter();
+    let removals = entries.filter(|it| it["Kind"] == "node" && it["State"] == "deregistered");
+    assert_eq!(removals.count(), 1, "{response}");
+}
