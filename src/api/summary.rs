@@ -16,6 +16,7 @@ use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{
     AWAITED_AGENT_WARNING, ClusterFacts, Problem, ProblemKind,
 };
+use lictor_base::util::list::abbreviate_list;
 use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::{Authorizer, NamedResource};
 use lictor_state::catalog::View;
@@ -231,10 +232,7 @@ fn describe_departed_machines(changes: &[HistoryEntry], view: &View) -> Option<S
 }
 
 fn list_names(names: BTreeSet<&NodeName>) -> Option<String> {
-    let omitted = names.len().saturating_sub(NAMES_LISTED_MAX);
-    let more = if omitted == 0 { String::new() } else { format!(" and {omitted} more") };
-    let listed: Vec<_> = names.into_iter().take(NAMES_LISTED_MAX).map(NodeName::as_str).collect();
-    (!listed.is_empty()).then(|| listed.join(", ") + &more)
+    (!names.is_empty()).then(|| abbreviate_list(names, NAMES_LISTED_MAX))
 }
 
 /// Returns a problem for each registered check that flaps.

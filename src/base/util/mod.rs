@@ -3,6 +3,7 @@
 pub mod backoff;
 pub mod config_error;
 pub mod error_chain;
+pub mod list;
 pub mod lock;
 pub mod rate;
 pub mod redact;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lictor_base::model::limits::GOSSIP_FALLBACK_TIMEOUT;
 use lictor_base::supervise::{self, in_current_sim_process};
+use lictor_base::util::list::abbreviate_list;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -99,12 +100,8 @@ impl PoolDriver {
 
 impl fmt::Display for BlockedUdp {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let listed = self.members.iter().take(MEMBERS_LISTED_MAX).map(ToString::to_string);
-        let listed = listed.collect::<Vec<_>>().join(", ");
+        let listed = abbreviate_list(&self.members, MEMBERS_LISTED_MAX);
         write!(out, "UDP is blocked between port {} of this agent and {listed}", self.local_port)?;
-        if MEMBERS_LISTED_MAX < self.members.len() {
-            write!(out, " and {} more", self.members.len() - MEMBERS_LISTED_MAX)?;
-        }
         out.write_str("; gossip uses TCP until UDP is allowed in both directions")
     }
 }

@@ -10,6 +10,7 @@ use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::limits::UNREACHABLE_MEMBERS_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::util::list::abbreviate_list;
 use lictor_state::cluster::Proposer;
 
 /// Describes the running agents, if any, whose gossip addresses this agent cannot reach.
@@ -20,11 +21,9 @@ pub(crate) fn describe_unreachable_members(
     // A single blocked link is more likely the fault of its other end.
     let subject =
         if members.len() == 1 { format!("gossip to {first}") } else { "gossip".to_owned() };
-    let listed =
-        members.iter().take(LISTED_MAX).map(|(name, address)| format!("{name} ({address})"));
-    let listed = listed.collect::<Vec<_>>().join(", ");
-    let more = if LISTED_MAX < members.len() { " and others" } else { "" };
-    let cause = format!("This agent reaches only part of the gossip pool, and not {listed}{more}");
+    let listed = members.iter().map(|(name, address)| format!("{name} ({address})"));
+    let listed = abbreviate_list(listed, LISTED_MAX);
+    let cause = format!("This agent reaches only part of the gossip pool, and not {listed}");
     let next_step = format!("open port {port} between all agents, for TCP and UDP");
     let names = members.iter().take(UNREACHABLE_MEMBERS_MAX).map(|(name, _)| name.clone());
     Some(AgentProblem {

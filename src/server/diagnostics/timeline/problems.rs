@@ -17,6 +17,7 @@ use lictor_base::model::report::timeline::{EventKind, ServiceEvent, TimelineStor
 use lictor_base::model::time::Now;
 use lictor_base::problems::ProblemSource;
 use lictor_base::supervise::block_in_place;
+use lictor_base::util::list::abbreviate_list;
 use lictor_base::util::lock::lock;
 use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::Authorizer;
@@ -171,12 +172,9 @@ fn find_vanished_names(
     let problems = names.into_iter().map(|(name, (removal, clients))| {
         let mut removal = removal.clone();
         removal.by.iter_mut().for_each(|by| by.description.clear());
-        let more = if CLIENTS_LISTED_MAX < clients.len() { " and others" } else { "" };
-        let clients = clients.into_iter().take(CLIENTS_LISTED_MAX).collect::<Vec<_>>().join(", ");
-        let cause = format!(
-            "{}, but `{name}` is still requested by {clients}{more}",
-            removal.describe_cause()
-        );
+        let clients = abbreviate_list(clients, CLIENTS_LISTED_MAX);
+        let cause =
+            format!("{}, but `{name}` is still requested by {clients}", removal.describe_cause());
         let flag = format_flag("dismiss", name.as_str());
         let next_step = format!("if that is intended, run `lictor status{flag}`");
         let problem = AgentProblem {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
+use lictor_base::util::list::abbreviate_list;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -196,12 +197,9 @@ impl AnswerFacts {
 
 impl AnswerDifference {
     fn to_line(&self) -> String {
-        let list = |label: &str, facts: &[String]| match facts.split_at_checked(FACTS_PRINTED_MAX) {
-            _ if facts.is_empty() => String::new(),
-            Some((first, rest @ [_, ..])) => {
-                format!("; {label}: {} and {} more", first.join(", "), rest.len())
-            }
-            _ => format!("; {label}: {}", facts.join(", ")),
+        let list = |label: &str, facts: &[String]| match facts {
+            [] => String::new(),
+            _ => format!("; {label}: {}", abbreviate_list(facts, FACTS_PRINTED_MAX)),
         };
         let Self { question, old, new, missing, extra, reason, .. } = self;
         let reason = reason.as_ref().map(|reason| format!(". {reason}")).unwrap_or_default();
