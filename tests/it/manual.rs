@@ -78,13 +78,24 @@ fn relative_links_resolve() {
     for (page, text) in manual_pages() {
         let links = text.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
         for (link, _) in links.filter(|(link, _)| !link.contains("://")) {
-            let (path, _) = link.split_once('#').unwrap_or((link, ""));
-            if !page.parent().unwrap().join(path).exists() {
+            let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if path.is_empty() { page.clone() } else { page.with_file_name(path) };
+            let has_anchor =
+                || list_anchors(&fs::read_to_string(&target).unwrap()).any(|it| it == anchor);
+            if !(target.exists() && (anchor.is_empty() || has_anchor())) {
                 errors.push(format!("{}: {link}", page.display()));
             }
         }
     }
     assert!(errors.is_empty(), "broken links:\n{}", errors.join("\n"));
+}
+
+/// Returns the anchors that GitHub derives from a page's headings.
+fn list_anchors(page: &str) -> impl Iterator<Item = String> {
+    page.lines().filter(|line| line.starts_with('#')).map(|heading| {
+        let words = heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
+        words.replace(|it: char| !it.is_alphanumeric() && !"-_".contains(it), "")
+    })
 }
 
 #[test]
