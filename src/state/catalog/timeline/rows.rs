@@ -70,7 +70,12 @@ impl CatalogVersion {
             }
             RowChange::Check(old, new) => {
                 let check = old.xor(new).filter(|it| it.is_maintenance())?;
-                let state = if new.is_some() { "in maintenance" } else { "back from maintenance" };
+                let state = match (check.cause().is_failover(), new) {
+                    (true, Some(_)) => check.cause().label(),
+                    (true, None) => "released",
+                    (false, Some(_)) => "in maintenance",
+                    (false, None) => "back from maintenance",
+                };
                 (state, maintenance_reason(&check.notes).unwrap_or_default())
             }
         };
