@@ -422,7 +422,8 @@ impl CatalogCache {
         request: &SubscribeRequest,
     ) -> Result<SubscribeResponse, RpcError> {
         let server = self.wait_for_server().await;
-        let call_timeout = request.wait + CATCH_UP_TIMEOUT + RESPONSE_TIMEOUT;
+        let wait = request.delta.as_ref().map_or(request.wait, |it| it.wait);
+        let call_timeout = wait + CATCH_UP_TIMEOUT + RESPONSE_TIMEOUT;
         let body = self
             .call_server_with_failover(
                 server,

@@ -10,6 +10,7 @@ use lictor_state::cluster::RpcError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::remote::baseline::KeyDelta;
 use crate::remote::prefetch::{PrefetchPage, PrefetchRequest};
 
 /// The body of an `RpcMethod::Subscribe` call. Requests the data of each subscribed service, node
@@ -34,6 +35,8 @@ pub(super) struct SubscribeRequest {
     /// own value differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) level: Option<CommandLevel>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) delta: Option<KeyDelta>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -66,6 +69,10 @@ pub(super) struct SubscribeResponse {
     /// which batches frequent changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) allows_burst: bool,
+    /// Whether the server has expanded the request's `delta`. If not, the response says nothing about
+    /// those keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_baseline: bool,
 }
 
 /// Serializes the body of an RPC request or response.
@@ -122,6 +129,7 @@ mod tests {
                 changed,
                 is_behind: false,
                 allows_burst: false,
+                has_baseline: false,
                 revision: Revision(10),
                 age: Some(wait),
                 prefetch: None,

@@ -16,6 +16,8 @@ mod message;
 
 mod subscription;
 
+mod baseline;
+
 mod excerpts;
 
 mod eviction;
@@ -56,7 +58,7 @@ pub use self::replication::{ReplicationClient, ReplicationRequest};
 pub use self::resolve::{CrossDcQuery, ResolveRequest};
 pub use self::route::ServerRoute;
 pub use self::subscription::{
-    PublisherStatus, SubscriberKind, SubscriptionLoad, handle_subscription,
+    PublisherStatus, SharedSubscriberState, SubscriberKind, handle_subscription,
 };
 
 #[cfg(test)]

@@ -72,6 +72,7 @@ impl OutageTracker {
 /// The time that the leader gets to find the nodes of a repaired network alive.
 const GRACE: Duration = Duration::from_secs(10);
 
+/// The grace period after a short outage, from which the other agents return quickly.
 const GRACE_MIN: Duration = Duration::from_secs(3);
 
 /// A start or a switch to another server takes less time, and must not delay real failures.

@@ -196,7 +196,7 @@ mod tests {
                 if self.is_old {
                     return handle_subscription(
                         &self.reader,
-                        &crate::remote::SubscriptionLoad::default(),
+                        &crate::remote::SharedSubscriberState::default(),
                         SubscriberKind::RemoteDc,
                         &call.body,
                         PublisherStatus::default,

@@ -19,6 +19,7 @@ use lictor_state::cluster::RpcError;
 use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::remote::baseline::BaselineCache;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message, encode_message};
 use crate::remote::prefetch::{self, PrefetchPage, PrefetchRequest};
 
@@ -42,19 +43,20 @@ pub struct PublisherStatus {
     pub wants_new_call: bool,
 }
 
-/// Measures the load that all subscribers put on a server. Below the limit they get each change at
-/// once; above it they batch changes.
-pub struct SubscriptionLoad {
+/// The state that all subscribers of a server share.
+pub struct SharedSubscriberState {
+    /// Below this limit, subscribers get each change at once; above it, they batch changes.
     responses: Throttle,
+    baselines: BaselineCache,
 }
 
-impl Default for SubscriptionLoad {
+impl Default for SharedSubscriberState {
     fn default() -> Self {
-        Self { responses: Throttle::new(UNBATCHED_RESPONSES) }
+        Self { responses: Throttle::new(UNBATCHED_RESPONSES), baselines: BaselineCache::default() }
     }
 }
 
-impl SubscriptionLoad {
+impl SharedSubscriberState {
     /// Counts a response, and returns whether the load is below the limit.
     fn record_response(&self, keys: usize) -> bool {
         self.responses.charge(u32::try_from(1 + keys / KEYS_PER_RESPONSE_COST).unwrap_or(u32::MAX))
@@ -69,12 +71,16 @@ impl SubscriptionLoad {
 /// Returns `RpcError::Refused` if the body is malformed or has too many keys.
 pub async fn handle_subscription(
     reader: &ViewReader,
-    load: &SubscriptionLoad,
+    shared: &SharedSubscriberState,
     subscriber: SubscriberKind,
     body: &[u8],
     status: impl Fn() -> PublisherStatus + Send,
 ) -> Result<Bytes, RpcError> {
     let request: SubscribeRequest = decode_message(body)?;
+    let has_baseline = request.delta.is_some();
+    let Some(request) = shared.baselines.expand(request) else {
+        return Ok(encode_message(&SubscribeResponse::default()));
+    };
     // An agent can briefly exceed its limit on cached services, nodes and tokens before it evicts
     // some, so accept requests with up to twice that many keys.
     if 2 * EXCERPTS_MAX < request.known.len() {
@@ -86,6 +92,7 @@ pub async fn handle_subscription(
     if !wait_for_revision(reader, newest.max(request.at_least)).await {
         return Ok(encode_message(&SubscribeResponse {
             is_behind: true,
+            has_baseline,
             ..SubscribeResponse::default()
         }));
     }
@@ -110,8 +117,14 @@ pub async fn handle_subscription(
             prefetch,
             must_respond,
         ) {
-            let allows_burst = load.record_response(request.known.len());
-            return Ok(encode_message(&SubscribeResponse { age, level, allows_burst, ..response }));
+            let allows_burst = shared.record_response(request.known.len());
+            return Ok(encode_message(&SubscribeResponse {
+                age,
+                level,
+                allows_burst,
+                has_baseline,
+                ..response
+            }));
         }
         // Wake up when the catalog would become stale without further contact with the leader. As
         // long as this call is pending, the agent assumes that its cache is current.

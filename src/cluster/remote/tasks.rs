@@ -7,12 +7,14 @@ use lictor_base::model::number::Revision;
 use lictor_base::supervise::spawn_blocking;
 use lictor_base::util::backoff::Backoff;
 use lictor_base::util::lock::lock;
+use lictor_state::catalog::CommandLevel;
 use lictor_state::cluster::RpcError;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::remote::baseline::Baseline;
 use crate::remote::cache::CatalogCache;
-use crate::remote::message::SubscribeRequest;
+use crate::remote::message::{SubscribeRequest, SubscribeResponse};
 use crate::remote::subscription::TOO_MANY_KEYS;
 
 impl CatalogCache {
@@ -32,7 +34,7 @@ impl CatalogCache {
         let (mut behind, mut stuck_count) = (0, 0);
         let mut delay = POLL_DELAY_MIN;
         let mut backoff = Backoff::new(2 * POLL_DELAY_MIN, POLL_DELAY_MAX);
-        let mut is_resubscribing = false;
+        let (mut is_resubscribing, mut baseline) = (false, Baseline::default());
         loop {
             if self.is_switching_cluster() {
                 self.finish_switch_after_grace_period().await;
@@ -56,7 +58,7 @@ impl CatalogCache {
                 // The previous call was cancelled to add new keys. Make this one non-blocking and
                 // let it finish, so that updates still arrive if new keys are added constantly.
                 request.wait = Duration::ZERO;
-                self.fetch_changes(&request).await
+                self.fetch_with_baseline(&request, &mut baseline).await
             } else {
                 tokio::select! {
                     biased;
@@ -65,7 +67,7 @@ impl CatalogCache {
                         is_resubscribing = true;
                         continue;
                     }
-                    result = self.fetch_changes(&request) => result,
+                    result = self.fetch_with_baseline(&request, &mut baseline) => result,
                 }
             };
             match result {
@@ -114,6 +116,24 @@ impl CatalogCache {
         }
     }
 
+    /// Sends the shortest form of the request that the server understands.
+    async fn fetch_with_baseline(
+        &self,
+        request: &SubscribeRequest,
+        baseline: &mut Baseline,
+    ) -> Result<SubscribeResponse, RpcError> {
+        // The servers that have this level also keep baselines.
+        if Some(CommandLevel::TAKEOVER) <= request.level {
+            for shorter in baseline.shorten(request) {
+                let response = self.fetch_changes(&shorter).await?;
+                if response.has_baseline {
+                    return Ok(response);
+                }
+            }
+        }
+        self.fetch_changes(request).await
+    }
+
     /// Builds a subscription request for all cached keys, and for the `pinned` keys that are
     /// subscribed to even if never queried.
     fn build_subscription_request(&self) -> SubscribeRequest {
@@ -122,6 +142,7 @@ impl CatalogCache {
         let missing = state.pinned.iter();
         let missing = missing.filter(|key| state.excerpts.revision(key) == Revision(0));
         known.extend(missing.map(|key| (key.clone(), Revision(0))));
+        known.sort();
         // While disconnected, request an immediate response instead of long-polling. A server that
         // has recovered is then detected even if no data has changed.
         let may_block = state.contact.is_connected() && !self.is_awaiting_first_refresh();
@@ -131,7 +152,7 @@ impl CatalogCache {
             .as_ref()
             .map_or(Revision(0), |_| state.prefetcher.store.required_server_revision());
         let level = Some(state.command_level);
-        SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch, level }
+        SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch, level, delta: None }
     }
 
     fn restart_prefetch(&self) {
@@ -187,7 +208,7 @@ impl CatalogCache {
 /// Delay between subscription calls to a busy server, and the initial backoff after a failure.
 const POLL_DELAY_MIN: Duration = Duration::from_millis(20);
 
-/// Each call lists all keys, so a large cache calls a busy server less often.
+/// The server compares all keys in each call, so a large cache calls a busy server less often.
 const POLL_DELAY_PER_KEY: Duration = Duration::from_micros(20);
 
 /// Maximum backoff between failed subscription calls.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use lictor_cluster::raft::RaftNode;
-use lictor_cluster::remote::{self, ReplicationRequest, SubscriberKind, SubscriptionLoad};
+use lictor_cluster::remote::{self, ReplicationRequest, SharedSubscriberState, SubscriberKind};
 use lictor_state::cluster::{
     Proposer as _, ReadConsistency, RpcError, RpcFuture, RpcHandler, RpcLane, RpcMethod,
 };
@@ -28,7 +28,7 @@ pub(super) struct ServerRpcHandler {
     /// refuses client agents' calls, so that they use another server.
     shedding: watch::Receiver<bool>,
     reader: ViewReader,
-    subscription_load: SubscriptionLoad,
+    subscribers: SharedSubscriberState,
     external: Arc<ExternalAccess>,
     contacts: AgentContacts,
     datacenters: Option<DatacenterRouter>,
@@ -54,7 +54,7 @@ impl ServerRpcHandler {
             raft: raft.clone(),
             shedding: raft.subscribe_should_redirect_clients(),
             reader: catalog.reader.clone(),
-            subscription_load: SubscriptionLoad::default(),
+            subscribers: SharedSubscriberState::default(),
             external: Arc::clone(external),
             contacts,
             datacenters: catalog.datacenters.clone(),
@@ -81,7 +81,7 @@ impl ServerRpcHandler {
                 level: Some(self.raft.command_level()),
                 wants_new_call,
             };
-            let load = &self.subscription_load;
+            let load = &self.subscribers;
             remote::handle_subscription(&self.reader, load, subscriber, &body, status)
         };
         let responding = async {

@@ -45,3 +45,29 @@ async fn idle_tokens_are_evicted_except_those_of_the_agent() {
     assert_eq!(keys.map(|key| agent.cache.is_cached(&key)), [true, false, true]);
     agent.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn large_cache_sends_short_calls_after_changes_and_during_an_outage() {
+    let cluster = FakeCluster::new();
+    *cluster.level.lock().unwrap() = Some(CommandLevel::CURRENT);
+    let agent = cluster.start_agent(None, Now(0));
+    for name in (0..500).map(|number| format!("s{number}")) {
+        cluster.register(&name[..2], &name, "passing");
+        agent.cache.subscribe(&service_key(&name)).await.unwrap();
+    }
+    sleep(Duration::from_secs(1)).await;
+    cluster.calls.store(0, Ordering::Relaxed);
+    cluster.request_bytes.store(0, Ordering::Relaxed);
+    for status in ["critical", "passing"].repeat(5) {
+        cluster.set_servers_up(status == "passing");
+        cluster.register("s7", "s7", status);
+        sleep(Duration::from_secs(5)).await;
+        cluster.set_servers_up(true);
+        sleep(Duration::from_secs(20)).await;
+        assert!(agent.format_services().contains(&format!("s7: s7 {status}")));
+    }
+    // The list of all keys has about 9,000 bytes.
+    let average = cluster.request_bytes.load(Ordering::Relaxed) / cluster.call_count();
+    assert!(average < 500, "{average}");
+    agent.stop().await;
+}

@@ -57,13 +57,14 @@ struct FakeCluster {
     /// Whether the servers simulate a version without prefetch support.
     ignores_prefetch: AtomicBool,
     response_bytes: AtomicUsize,
+    request_bytes: AtomicUsize,
 }
 
 struct FakeServer {
     publisher: ViewPublisher,
     reader: ViewReader,
     is_up: watch::Sender<bool>,
-    load: SubscriptionLoad,
+    shared: SharedSubscriberState,
 }
 
 struct TestClientAgent {
@@ -91,7 +92,7 @@ impl FakeCluster {
             publisher.publish_and_wake_all(View::new(Catalog::default()));
             (
                 server_address(number),
-                FakeServer { publisher, reader, is_up, load: SubscriptionLoad::default() },
+                FakeServer { publisher, reader, is_up, shared: SharedSubscriberState::default() },
             )
         };
         let servers = BTreeMap::from([server(1), server(2)]);
@@ -104,6 +105,7 @@ impl FakeCluster {
             write_errors: Mutex::default(),
             ignores_prefetch: AtomicBool::new(false),
             response_bytes: AtomicUsize::new(0),
+            request_bytes: AtomicUsize::new(0),
         })
     }
 
@@ -213,6 +215,8 @@ impl RpcTransport for FakeTransport {
             let reason = "an agent may subscribe to at most 1024 services, nodes and tokens";
             return Box::pin(std::future::ready(Err(RpcError::Refused(reason.to_owned()))));
         }
+        self.0.request_bytes.fetch_add(call.body.len(), Ordering::Relaxed);
+        request.delta.take_if(|_| status().level < Some(CommandLevel::TAKEOVER));
         request.prefetch.take_if(|_| self.0.ignores_prefetch.load(Ordering::Relaxed));
         let body = encode_message(&request);
         Box::pin(async move {
@@ -224,7 +228,7 @@ impl RpcTransport for FakeTransport {
                     let reason = "it is gone".to_owned();
                     Err(RpcError::Unanswered { to, reason })
                 }
-                answer = handle_subscription(&server.reader, &server.load, subscriber, &body, status) => {
+                answer = handle_subscription(&server.reader, &server.shared, subscriber, &body, status) => {
                     let bytes = answer.as_ref().map_or(0, Bytes::len);
                     assert!(bytes <= RPC_BODY_BYTES_MAX);
                     self.0.response_bytes.fetch_add(bytes, Ordering::Relaxed);

@@ -111,7 +111,7 @@ impl Calls for LoopbackTransport {
                 RpcMethod::Subscribe => {
                     handle_subscription(
                         &server.reader,
-                        &lictor_cluster::remote::SubscriptionLoad::default(),
+                        &lictor_cluster::remote::SharedSubscriberState::default(),
                         SubscriberKind::LocalDc,
                         &call.body,
                         Default::default,
