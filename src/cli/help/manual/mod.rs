@@ -19,16 +19,19 @@ macro_rules! pages {
 /// A page's name and its Markdown text, whose first line is its title.
 type Page = (&'static str, &'static str);
 
-/// The pages by group, in reading order.
+/// The pages by group, in reading order. The first group is the path for a new operator.
 const GROUPS: &[(&str, &[Page])] = &[
-    ("Start", pages!["tutorial" "concepts"]),
+    (
+        "Start",
+        pages!["tutorial" "services" "resolvers" "production" "deploys" "kv" "monitoring" "recovery"],
+    ),
     (
         "Guides",
-        pages!["checks" "containers" "external-services" "kubernetes" "resolvers" "integrations" "kv" "queries" "watches" "selection" "deploys" "zones" "dnssec" "encrypted-dns" "page" "moving"],
+        pages!["concepts" "checks" "applications" "integrations" "selection" "containers" "external-services" "kubernetes" "locks" "watches" "queries" "zones" "dnssec" "encrypted-dns" "page" "moving"],
     ),
     (
         "Operations",
-        pages!["production" "sizing" "clusters" "operations" "recovery" "upgrades" "security" "acls" "encryption" "enrolment" "monitoring" "log" "systemd" "troubleshooting"],
+        pages!["sizing" "clusters" "operations" "upgrades" "security" "acls" "encryption" "enrolment" "metrics" "log" "systemd" "troubleshooting"],
     ),
     (
         "Reference",
@@ -49,9 +52,9 @@ const ALIASES: &[(&str, &str)] = &[
     ("k8s", "kubernetes"),
     ("libraries", "clients"),
     ("maintenance", "deploys"),
-    ("metrics", "monitoring"),
     ("migration", "moving"),
     ("quorum", "recovery"),
+    ("sessions", "locks"),
     ("ui", "page"),
     ("upgrade", "upgrades"),
 ];
