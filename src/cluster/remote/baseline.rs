@@ -45,6 +45,8 @@ pub(super) struct Baseline {
     compressed: Bytes,
     /// The baseline is renewed once its differences have cost more than an upload.
     sent_changes: usize,
+    /// Whether the latest response came from a server before 0.16.0.
+    pub(super) is_unsupported: bool,
 }
 
 /// The baselines that a server has recently used, by their hash.
@@ -63,7 +65,7 @@ impl Baseline {
     /// sorted.
     pub(super) fn shorten(&mut self, request: &SubscribeRequest) -> Vec<SubscribeRequest> {
         let &SubscribeRequest { ref known, at_least, wait, ref prefetch, level, .. } = request;
-        if known.len() < KEYS_MIN {
+        if self.is_unsupported || known.len() < KEYS_MIN {
             return Vec::new();
         }
         let mut changes = self.list_changes(known);
@@ -73,7 +75,7 @@ impl Baseline {
             // Reading from a slice cannot fail.
             let _ =
                 DeflateEncoder::new(&*encoded, Compression::fast()).read_to_end(&mut compressed);
-            *self = Self { known: known.clone(), compressed: compressed.into(), sent_changes: 0 };
+            *self = Self { known: known.clone(), compressed: compressed.into(), ..Self::default() };
             changes.clear();
         }
         // Even a new baseline follows its hash, so that only a server that responds gets an upload.
@@ -159,7 +161,7 @@ const KEYS_MIN: usize = 64;
 
 const COMPRESSION_RATIO: usize = 4;
 
-/// A server keeps two generations.
+/// A server keeps two generations. If its agents need more, their calls include the upload.
 const GENERATION_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 const ENTRY_OVERHEAD_BYTES: usize = 256;

@@ -69,10 +69,10 @@ pub(super) struct SubscribeResponse {
     /// which batches frequent changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) allows_burst: bool,
-    /// Whether the server has expanded the request's `delta`. If not, the response says nothing about
-    /// those keys.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) has_baseline: bool,
+    /// Whether the server has expanded a `delta` in the request. If not, the response says nothing about
+    /// those keys. Servers before 0.16.0 omit this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) has_baseline: Option<bool>,
 }
 
 /// Serializes the body of an RPC request or response.
@@ -129,7 +129,7 @@ mod tests {
                 changed,
                 is_behind: false,
                 allows_burst: false,
-                has_baseline: false,
+                has_baseline: None,
                 revision: Revision(10),
                 age: Some(wait),
                 prefetch: None,

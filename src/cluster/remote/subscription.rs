@@ -77,9 +77,10 @@ pub async fn handle_subscription(
     status: impl Fn() -> PublisherStatus + Send,
 ) -> Result<Bytes, RpcError> {
     let request: SubscribeRequest = decode_message(body)?;
-    let has_baseline = request.delta.is_some();
+    let has_baseline = Some(request.delta.is_some());
     let Some(request) = shared.baselines.expand(request) else {
-        return Ok(encode_message(&SubscribeResponse::default()));
+        let miss = SubscribeResponse { has_baseline: Some(false), ..SubscribeResponse::default() };
+        return Ok(encode_message(&miss));
     };
     // An agent can briefly exceed its limit on cached services, nodes and tokens before it evicts
     // some, so accept requests with up to twice that many keys.

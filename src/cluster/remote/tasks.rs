@@ -7,7 +7,6 @@ use lictor_base::model::number::Revision;
 use lictor_base::supervise::spawn_blocking;
 use lictor_base::util::backoff::Backoff;
 use lictor_base::util::lock::lock;
-use lictor_state::catalog::CommandLevel;
 use lictor_state::cluster::RpcError;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
@@ -122,16 +121,20 @@ impl CatalogCache {
         request: &SubscribeRequest,
         baseline: &mut Baseline,
     ) -> Result<SubscribeResponse, RpcError> {
-        // The servers that have this level also keep baselines.
-        if Some(CommandLevel::TAKEOVER) <= request.level {
-            for shorter in baseline.shorten(request) {
-                let response = self.fetch_changes(&shorter).await?;
-                if response.has_baseline {
-                    return Ok(response);
+        for shorter in baseline.shorten(request) {
+            let response = self.fetch_changes(&shorter).await?;
+            match response.has_baseline {
+                Some(true) => return Ok(response),
+                Some(false) => {}
+                None => {
+                    baseline.is_unsupported = true;
+                    break;
                 }
             }
         }
-        self.fetch_changes(request).await
+        let response = self.fetch_changes(request).await?;
+        baseline.is_unsupported = response.has_baseline.is_none();
+        Ok(response)
     }
 
     /// Builds a subscription request for all cached keys, and for the `pinned` keys that are

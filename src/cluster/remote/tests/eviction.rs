@@ -69,5 +69,15 @@ async fn large_cache_sends_short_calls_after_changes_and_during_an_outage() {
     // The list of all keys has about 9,000 bytes.
     let average = cluster.request_bytes.load(Ordering::Relaxed) / cluster.call_count();
     assert!(average < 500, "{average}");
+
+    // After a rollback, the only server that returns is older and has no leader.
+    cluster.set_servers_up(false);
+    *cluster.level.lock().unwrap() = None;
+    *cluster.age.lock().unwrap() = Duration::from_secs(60);
+    sleep(Duration::from_secs(1)).await;
+    cluster.register("s7", "s7", "warning");
+    cluster.servers[&server_address(1)].is_up.send_replace(true);
+    sleep(Duration::from_secs(10)).await;
+    assert!(agent.format_services().contains("s7: s7 warning"));
     agent.stop().await;
 }

@@ -216,7 +216,8 @@ impl RpcTransport for FakeTransport {
             return Box::pin(std::future::ready(Err(RpcError::Refused(reason.to_owned()))));
         }
         self.0.request_bytes.fetch_add(call.body.len(), Ordering::Relaxed);
-        request.delta.take_if(|_| status().level < Some(CommandLevel::TAKEOVER));
+        let is_older = status().level < Some(CommandLevel::TAKEOVER);
+        request.delta.take_if(|_| is_older);
         request.prefetch.take_if(|_| self.0.ignores_prefetch.load(Ordering::Relaxed));
         let body = encode_message(&request);
         Box::pin(async move {
@@ -232,7 +233,9 @@ impl RpcTransport for FakeTransport {
                     let bytes = answer.as_ref().map_or(0, Bytes::len);
                     assert!(bytes <= RPC_BODY_BYTES_MAX);
                     self.0.response_bytes.fetch_add(bytes, Ordering::Relaxed);
-                    answer
+                    let mut response: message::SubscribeResponse = decode_message(&answer?)?;
+                    response.has_baseline.take_if(|_| is_older);
+                    Ok(encode_message(&response))
                 }
                 () = sleep(call.timeout) => panic!("the server did not respond in time"),
             }
