@@ -2,6 +2,9 @@
 //!
 //! Probes run at startup, after each reconfiguration, every few minutes, and when a recursor fails
 //! or sends a query back. They then repeat every few seconds until all recursors are healthy.
+//!
+//! A recursor that does not answer a probe moves to the end of the order. One that times out only on
+//! outside names keeps its place, and the next recursor is also queried after a short delay.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
