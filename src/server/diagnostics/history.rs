@@ -175,8 +175,10 @@ fn merge_histories(
     let (mut catalog_entries, mut entries) = (BTreeMap::new(), Vec::<HistoryEntry>::new());
     for (number, AgentHistory { catalog, members }) in all.into_iter().enumerate() {
         for it in catalog.into_iter().flat_map(|it| it.entries) {
-            // An older server records the same change with fewer fields.
-            let key = (it.time, it.revision, it.kind, it.node.clone(), it.id.clone());
+            // An older server records the same change with fewer fields. One command can register an
+            // instance, and then hold it.
+            let subject = (it.kind, it.node.clone(), it.id.clone());
+            let key = (it.time, it.revision, subject, !it.is_definition_change());
             if !is_in_local_history(&it) && catalog_entries.get(&key) < Some(&it) {
                 catalog_entries.insert(key, it);
             }

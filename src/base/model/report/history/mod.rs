@@ -114,8 +114,8 @@ impl HistoryLog {
     /// a failure or a maintenance count as one, and so do all that are deregistered.
     fn evict(&mut self, now: Now) {
         let mut is_registered = BTreeMap::new();
-        for HistoryEntry { node, service, state, .. } in &self.entries {
-            if !matches!(&**state, "registered" | "changed" | "passing" | "deregistered") {
+        for entry @ HistoryEntry { node, service, state, .. } in &self.entries {
+            if !entry.is_definition_change() && state != HealthStatus::Passing.as_str() {
                 is_registered.insert((node, service), true);
             } else if let Some(known) = is_registered.get_mut(&(node, service)) {
                 *known = state != "deregistered";
@@ -174,6 +174,11 @@ impl HistoryEntry {
             state.clone_into(&mut self.state);
         }
         self
+    }
+
+    #[must_use]
+    pub fn is_definition_change(&self) -> bool {
+        matches!(&*self.state, "registered" | "changed" | "deregistered")
     }
 
     /// Returns whether the entry records a check becoming critical.
