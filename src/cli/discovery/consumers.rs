@@ -2,6 +2,7 @@
 
 use clap::Args;
 use lictor_base::model::report::consumers::{ConsumerReport, LookupProtocol, ReportedConsumer};
+use lictor_base::util::list::abbreviate_list;
 
 use crate::client::{AgentClient, ApiRequest};
 use crate::discovery::maint::explain_missing_endpoint;
@@ -59,12 +60,9 @@ pub(crate) fn print_summary<'a>(
             let name = it.node.as_deref().or(it.address.as_deref()).unwrap_or_default();
             format!("{name} ({})", format_last_seen(it))
         };
-        let mut names: Vec<_> = recent.iter().take(SUMMARY_CONSUMERS_MAX).map(describe).collect();
-        if names.len() < recent.len() {
-            names.push(format!("and {} more", recent.len() - names.len()));
-        }
+        let names = abbreviate_list(recent.iter().map(describe), SUMMARY_CONSUMERS_MAX);
         let service = consumers.first().map_or("", |it| &it.service);
-        output.print_line(&format!("Consumers of {service}: {}", names.join(", ")))?;
+        output.print_line(&format!("Consumers of {service}: {names}"))?;
     }
     Ok(())
 }

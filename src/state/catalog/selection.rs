@@ -144,22 +144,20 @@ impl<'a> Selection<'a> {
         let scope = criteria.policy.prefer.lookup(service.folded());
         let percent_max = criteria.policy.fail_open.lookup(service.folded());
         let mut selection = Self { criteria, scope, failing_open: None, best: Rank::default() };
-        let (mut healthy, mut failing) = (Group::default(), Group::default());
+        let (mut healthy, mut failing) = (Vec::new(), Vec::new());
         for instance in instances.filter(|it| criteria.mismatch(it).is_none()) {
             match instance.eligibility() {
                 Eligibility::Never => {}
-                it if it.is_in_dns(criteria.only_passing, false) => {
-                    healthy.add(selection.rank(instance));
-                }
-                _ => failing.add(selection.rank(instance)),
+                it if it.is_in_dns(criteria.only_passing, false) => healthy.push(instance),
+                _ => failing.push(instance),
             }
         }
-        let counts =
-            FailOpenCounts { healthy: healthy.count, instances: healthy.count + failing.count };
-        let is_failing_open = is_failing_open(percent_max, healthy.count, failing.count);
-        selection.failing_open = is_failing_open.then_some(counts);
-        let ranks = [healthy.best, failing.best.filter(|_| is_failing_open)];
-        selection.best = ranks.into_iter().flatten().min().unwrap_or_default();
+        if is_failing_open(percent_max, healthy.len(), failing.len()) {
+            let instances = healthy.len() + failing.len();
+            selection.failing_open = Some(FailOpenCounts { healthy: healthy.len(), instances });
+            healthy.append(&mut failing);
+        }
+        selection.best = healthy.iter().map(|it| selection.rank(it)).min().unwrap_or_default();
         selection
     }
 
@@ -335,19 +333,5 @@ impl Instance {
     pub fn can_fail_open(&self) -> bool {
         self.checks()
             .all(|it| it.has_passed() && it.cause().severity() != HealthSeverity::Maintenance)
-    }
-}
-
-/// The size and the best rank of a set of instances.
-#[derive(Default)]
-struct Group {
-    count: usize,
-    best: Option<Rank>,
-}
-
-impl Group {
-    fn add(&mut self, rank: Rank) {
-        self.count += 1;
-        self.best = Some(self.best.map_or(rank, |best| best.min(rank)));
     }
 }

@@ -14,6 +14,7 @@ use clap::Args;
 use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, is_maintenance_id};
 use lictor_base::model::maintenance::MaintenanceKind;
 use lictor_base::model::time::parse_duration;
+use lictor_base::util::list::abbreviate_list;
 use lictor_base::util::terminal::quote_for_shell;
 use serde_json::Value;
 
@@ -248,18 +249,11 @@ fn suggest_service_ids(client: &AgentClient, name: &str, error: CliError) -> Cli
             .is_some_and(|it| it.eq_ignore_ascii_case(name))
     };
     let matching = services.iter().filter(|(_, service)| has_name(service));
-    let mut ids: Vec<String> = matching.map(|(id, _)| format!("{id:?}")).collect();
+    let ids = abbreviate_list(matching.map(|(id, _)| format!("{id:?}")), SUGGESTED_IDS_MAX);
     if ids.is_empty() {
         return error;
     }
-    if SUGGESTED_IDS_MAX < ids.len() {
-        let omitted = ids.split_off(SUGGESTED_IDS_MAX).len();
-        ids.push(format!("and {omitted} more"));
-    }
-    let hint = format!(
-        "`-service` takes an ID; on this agent, {name:?} is registered as {}",
-        ids.join(", ")
-    );
+    let hint = format!("`-service` takes an ID; on this agent, {name:?} is registered as {ids}");
     CliError::with_hint(error.to_string(), hint)
 }
 

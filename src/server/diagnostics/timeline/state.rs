@@ -139,11 +139,8 @@ impl RecorderState {
                 *is_recorded = true;
                 let at = EventPosition { time: now, ..EventPosition::default() };
                 self.save_coverage(Duration::ZERO);
-                self.record(ServiceEvent {
-                    at,
-                    action: "no leader".to_owned(),
-                    ..ServiceEvent::default()
-                });
+                let action = "no leader".to_owned();
+                self.record(ServiceEvent { at, action, ..ServiceEvent::default() });
                 self.period = None;
             }
             return;
