@@ -5,6 +5,8 @@
 use std::time::Duration;
 
 use imbl::OrdMap;
+use lictor_base::model::check::{NODE_MAINTENANCE, is_maintenance_id};
+use lictor_base::model::name::CheckId;
 use lictor_base::model::report::history::{Author, ChangeSource};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
@@ -30,7 +32,13 @@ impl LocalView {
 
     pub(crate) fn find_author(&self, command: &Command, now: Now) -> Author {
         let recent = |id| {
-            let (author, time) = self.authors.get(&id)?;
+            // The end of a node's maintenance also writes the maintenance checks of its instances.
+            let is_ending = matches!(&id, DefinitionId::Check(it)
+                if is_maintenance_id(it.as_str()) && !self.checks.contains_key(it));
+            let node = CheckId::new(NODE_MAINTENANCE).ok().filter(|_| is_ending);
+            let ids = node.map(DefinitionId::Check).into_iter().chain([id]);
+            let (author, time) =
+                ids.filter_map(|it| self.authors.get(&it)).max_by_key(|it| it.1)?;
             (now.since(*time) < AUTHOR_AGE_MAX).then(|| author.clone())
         };
         let author = SyncedItem::from_command(command).and_then(|item| match item {

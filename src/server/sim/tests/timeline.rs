@@ -42,6 +42,19 @@ async fn events_name_their_source_as_far_as_the_token_may_see() {
     let file =
         fs::read_to_string(cluster.server().control.machine.data_dir.join("history.log")).unwrap();
     assert!(file.contains("4f1c9a2e") && !file.contains(secret));
+
+    // The end of a node's maintenance does not name the caller of an instance's earlier one.
+    let check = json!({"TCP": "192.0.2.9:1", "Interval": "9s", "Timeout": "1s"});
+    cluster.run(&format!("a1 registers {}; wait 40", json!({"Name": "db", "Check": check}))).await;
+    for (token, path) in [(OPERATOR_TOKEN, "service/maintenance/db"), (secret, "maintenance")] {
+        for (is_enabled, seconds) in [(true, 1), (false, 40)] {
+            let path = format!("/v1/agent/{path}?enable={is_enabled}&no-wait");
+            put_until_accepted(&cluster.agent(1), token, &path, json!({})).await;
+            cluster.run(&format!("wait {seconds}")).await;
+        }
+    }
+    let history = read(&cluster, OPERATOR_TOKEN, "db").await;
+    assert_eq!(history.matches("maintenance ended by deploy-bot").count(), 1, "{history}");
 }
 
 #[tokio::test(start_paused = true)]
