@@ -153,34 +153,29 @@ fn log_row(node: &str, change: RowChange<'_>) {
         RowChange::Service(_, Some(new)) => {
             tracing::info!(service = new.id.as_str(), node, by, "Changed service");
         }
-        RowChange::Service(old, None) => {
-            tracing::info!(
-                service = old.map(|it| it.id.as_str()),
-                node,
-                by,
-                "Deregistered service"
-            );
+        RowChange::Service(Some(old), None) => {
+            tracing::info!(service = old.id.as_str(), node, by, "Deregistered service");
         }
         RowChange::Check(old, Some(new)) => {
             CheckStatusChange::from_remote(new, old.map(|it| it.status)).log();
         }
-        RowChange::Check(_, None) => {}
+        RowChange::Service(None, None) | RowChange::Check(_, None) => {}
     }
 }
 
 fn log_repeat_summary(summary: &RepeatSummary<LogSubject>) {
     let RepeatSummary { subject, count, span } = summary;
+    let during = GoDuration(*span);
     let (node, service, check) = match subject {
-        Some(LogSubject::Node(node)) => (Some(node), None, None),
-        Some(LogSubject::Service(node, id)) => (Some(node), Some(id.as_str()), None),
-        Some(LogSubject::Check(node, id)) => (Some(node), None, Some(id.as_str())),
+        Some(LogSubject::Node(node)) => (Some(node.as_str()), None, None),
+        Some(LogSubject::Service(node, id)) => (Some(node.as_str()), Some(id.as_str()), None),
+        Some(LogSubject::Check(node, id)) => (Some(node.as_str()), None, Some(id.as_str())),
         Some(LogSubject::Locks(node)) => {
-            let (node, during) = (node.as_str(), GoDuration(*span));
+            let node = node.as_str();
             return tracing::info!(node, changes = count, %during, "Sessions ended and lost locks");
         }
         None => (None, None, None),
     };
-    let (node, during) = (node.map(NodeName::as_str), GoDuration(*span));
     tracing::info!(
         node, service, check, changes = count, %during, by = "catalog",
         "Registrations change repeatedly"

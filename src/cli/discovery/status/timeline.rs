@@ -51,10 +51,8 @@ pub(super) fn print_outages(
         return Ok(());
     }
     output.render_and_print_escaped(&report, |report| {
-        [render_outages(report, flags.all), render_events(report, flags.all, false)]
-            .concat()
-            .join("\n")
-            + "\n"
+        let lines = [render_outages(report, flags.all), render_events(report, flags.all, false)];
+        lines.concat().join("\n") + "\n"
     })
 }
 
