@@ -348,7 +348,7 @@ impl Membership {
         self.outbox.now = now;
         let entry = self.roster.get(name).filter(|entry| entry.is_active());
         if let Some(identity) = entry.and_then(|entry| Some(entry.swim.as_ref()?.id().clone())) {
-            self.detector.start_check(&identity, &mut self.outbox);
+            self.detector.start_urgent_check(&identity, &mut self.outbox);
         }
     }
 

@@ -47,6 +47,8 @@ struct LivenessCheck {
     rounds_sent: u32,
     is_port_closed: bool,
     is_exchange_running: bool,
+    /// Whether a failure outside gossip supports the check.
+    is_urgent: bool,
 }
 
 /// What the caller must send in one round of a liveness check.
@@ -146,9 +148,23 @@ impl FailureDetector {
             rounds_sent: 0,
             is_port_closed: false,
             is_exchange_running: false,
+            is_urgent: false,
         };
         outbox.schedule(TimerEvent::Check(identity.name.clone(), check.number), Duration::ZERO);
         self.checks.insert(identity.name.clone(), check);
+    }
+
+    /// Starts a check whose first rounds wait for the budget only on a congested link. A blocked gossip
+    /// port also lowers the leader's budget, but must not delay its verdicts.
+    pub(super) fn start_urgent_check(
+        &mut self,
+        identity: &MemberIdentity,
+        outbox: &mut SwimOutbox,
+    ) {
+        self.start_check(identity, outbox);
+        if let Some(check) = self.checks.get_mut(&identity.name) {
+            check.is_urgent = true;
+        }
     }
 
     /// Starts a check if `rumor` is a suspicion that the member has not refuted yet.
@@ -193,8 +209,12 @@ impl FailureDetector {
             self.set_member_state(&check.identity, State::Down, swim, outbox);
             return Some(CheckRound::NotifyDead(check.identity));
         }
-        let may_send =
-            outbox.can_afford(if has_evidence { Urgency::Repetition } else { Urgency::Evidence });
+        let may_send = (check.is_urgent && !has_evidence && !outbox.budget.is_congested())
+            || outbox.can_afford(if has_evidence {
+                Urgency::Repetition
+            } else {
+                Urgency::Evidence
+            });
         check.rounds_sent += u32::from(may_send);
         let needs_exchange = may_send && !std::mem::replace(&mut check.is_exchange_running, true);
         self.checks.insert(name.clone(), check);

@@ -202,9 +202,13 @@ impl LivenessJudge {
         let standbys: BTreeSet<NodeName> = standbys.flatten().cloned().collect();
         let (mut witnesses, disputed): (Vec<_>, Vec<_>) =
             nodes.into_iter().partition(|it| it.is_undisputed() && !standbys.contains(&it.name));
+        // With its gossip port blocked, the leader learns of a dead agent only by probing it.
+        let clients = || previous.values().filter(|it| it.node.is_passing_client());
+        let is_blocked = clients().any(|it| it.node.is_accused() && it.called_at.is_some())
+            && clients().all(|it| it.last_ping != Some(PingOutcome::Answered));
         let witness_count = match self.silence.duration(now) {
             None => 0,
-            Some(silence) if silence < WIDE_SEARCH_AFTER => WITNESSES,
+            Some(silence) if silence < WIDE_SEARCH_AFTER && !is_blocked => WITNESSES,
             Some(_) => usize::MAX,
         };
         witnesses.retain(|node| 0 < witness_count && node.is_passing_client());

@@ -89,6 +89,7 @@ mod scripts {
         slow:
         agent_at_a_new_leader agent_at_a_removed_server agent_crash agents_without_servers
         behind_server blocked_gossip_port blocked_udp bridge cold_start dead_switch deaf_leader
+        deaths_behind_blocked_port
         disk_failure_after_a_restart disk_failure_while_timeouts_change dns_during_elections
         dns_without_servers empty_majority ended_consensus expired_certificates failing_disk
         hand_over hung_follower hung_leader isolated_leader isolated_servers lost_zone merged_pool
