@@ -18,6 +18,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::supervise::{CaughtPanic, catch_panic, catch_panic_async};
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::acl::{TokenError, TokenWatch};
+use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::ReadConsistency;
 
@@ -277,11 +278,8 @@ async fn await_replication_and_parse_call(
 
 /// Waits until this agent's catalog has the token of `secret`. Never returns without a secret.
 async fn wait_for_token(api: &Api, secret: Option<SecretHash>) {
-    let reader = &api.services.reader;
-    let mut waiter = reader.register_waiter(vec![Topic::Acl]);
-    while secret.is_none_or(|secret| reader.load().acl_token_by_secret(secret).is_none()) {
-        waiter.changed().await;
-    }
+    let has_token = |view: &View| secret.is_some_and(|it| view.acl_token_by_secret(it).is_some());
+    api.services.reader.wait_until(Topic::Acl, has_token).await;
 }
 
 /// Fetches the request's token from a server if necessary, then parses the request into an

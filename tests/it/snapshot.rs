@@ -174,6 +174,22 @@ fn snapshot_restores_on_another_server() {
     assert!(watch_indexes(&agent).values().all(|index| last < *index));
 }
 
+#[test]
+fn session_can_be_created_as_soon_as_a_restore_has_returned() {
+    let snapshot = save_snapshot(&TestAgent::dev().args(["-node", "old"]).start());
+    let dir = tempfile::tempdir().unwrap();
+    let server = TestAgent::server(dir.path()).start();
+    let client = server.client_agent("c1").start();
+    for agent in [&server, &client].repeat(3) {
+        wait_until("both nodes are alive", || {
+            server.http_ok("GET", "/v1/health/state/passing", "").contains(r#""Node":"c1""#)
+                && server.http("PUT", "/v1/session/create", b"").0 == 200
+        });
+        restore_snapshot(agent, &snapshot);
+        agent.http_ok("PUT", "/v1/session/create", "");
+    }
+}
+
 /// Stores incompressible values, so that a restore consists of many chunks.
 fn put_large_values(agent: &TestAgent, name: &str, seed: u64, value_bytes: usize) {
     let mut rng = fastrand::Rng::with_seed(seed);

@@ -125,8 +125,6 @@ pub(super) fn rerun_wait(call: &ReadInputs) -> Duration {
 
 /// Waits until the agents have rerun the checks of the target's instances.
 async fn wait_for_agents(api: &Api, target: &MaintenanceTarget) {
-    let reader = &api.services.reader;
-    let mut checks = reader.register_waiter(vec![Topic::Checks]);
     let is_ending = |view: &View| {
         view.instances_of(target).iter().any(|instance| {
             instance.checks().any(|it| it.is_ending_maintenance())
@@ -134,9 +132,7 @@ async fn wait_for_agents(api: &Api, target: &MaintenanceTarget) {
                 && view.node(instance.node.name.folded()).is_some_and(|it| !it.is_marked_failed())
         })
     };
-    while is_ending(&reader.load()) {
-        checks.changed().await;
-    }
+    api.services.reader.wait_until(Topic::Checks, |view| !is_ending(view)).await;
 }
 
 /// Lists all maintenance, or that which applies to a target or to one of its instances.

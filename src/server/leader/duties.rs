@@ -48,10 +48,10 @@ impl LeaderTask for LeaderDuties {
         let mut verdicts = self.liveness.subscribe();
         // After a restart, the catalog is complete only once the log has been applied.
         _ = term.raft.read_barrier(ReadConsistency::Lease).await;
-        let last_removal = || term.reader.load().table_revisions().node_extinction;
+        let revisions = || term.reader.load().table_revisions();
         while term.is_current() {
             self.sync_catalog_with_gossip_members(term).await;
-            let known_removal = last_removal();
+            let known_removal = revisions().node_extinction;
             let interval = if self.liveness.is_gossip_blocked() {
                 NEW_NODE_POLL_INTERVAL
             } else {
@@ -66,7 +66,9 @@ impl LeaderTask for LeaderDuties {
                 Ok(()) = verdicts.changed() => {}
                 () = tokio::time::sleep(interval) => {}
             }
-            if known_removal != last_removal() {
+            // A restore also raises `node_extinction`, but no leave follows it.
+            let latest = revisions();
+            if known_removal.max(latest.restored) < latest.node_extinction {
                 tokio::time::sleep(LEAVE_ANNOUNCEMENT_DELAY).await;
             }
         }

@@ -121,6 +121,14 @@ impl ViewReader {
         self.shared.waiters.register(topics)
     }
 
+    /// Waits until the View satisfies `condition`, which may depend only on `topic`.
+    pub async fn wait_until(&self, topic: Topic, condition: impl Fn(&View) -> bool) {
+        let mut waiter = self.register_waiter(vec![topic]);
+        while !condition(&self.load()) {
+            waiter.changed().await;
+        }
+    }
+
     #[must_use = "no later call returns them again"]
     pub fn take_queued_versions(&self) -> Vec<CatalogVersion> {
         std::mem::take(&mut *lock(&self.shared.versions))

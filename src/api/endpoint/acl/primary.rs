@@ -86,13 +86,7 @@ pub(super) async fn wait_for_acl_replication(api: &Api, is_ready: impl Fn(&View)
     if !is_secondary_datacenter(api) {
         return;
     }
-    let reader = &api.services.reader;
-    let mut waiter = reader.register_waiter(vec![Topic::Acl]);
-    let ready = async {
-        while !is_ready(&reader.load()) {
-            waiter.changed().await;
-        }
-    };
+    let ready = api.services.reader.wait_until(Topic::Acl, is_ready);
     let _ = timeout(REPLICATION_TIMEOUT, ready).await;
 }
 

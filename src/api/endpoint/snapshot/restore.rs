@@ -10,9 +10,11 @@ use axum::body::{Body, Bytes};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use lictor_base::model::failover::describe_lost_failovers;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{
     SNAPSHOT_BODY_TIMEOUT, SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_STATE_BYTES_MAX,
 };
+use lictor_base::model::name::NodeName;
 use lictor_base::model::time::parse_duration;
 use lictor_config::RULE_PARSER;
 use lictor_state::catalog::archive::{
@@ -20,7 +22,8 @@ use lictor_state::catalog::archive::{
 };
 use lictor_state::catalog::chunk_reader::ChunkReader;
 use lictor_state::catalog::command::AbortRestore;
-use lictor_state::catalog::{Command, Reply};
+use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::{Command, Reply, View};
 use lictor_state::cluster::ProposeError;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -64,6 +67,8 @@ pub(crate) async fn restore_snapshot(
     let ValidatedSnapshot { index, provenance, commands, has_check_settings } = decoded?;
     tracing::info!(index, parts = commands.len() - 1, "restoring a snapshot");
     let started = Instant::now();
+    let node = call.origin_agent_node(&api.options);
+    let was_alive = is_alive(&api.services.reader.load(), node);
     let restored = propose_in_order(&api, &call, commands).await;
     if restored.is_err() {
         // Discard the snapshot chunks that were already replicated. If this fails too, the leader
@@ -74,6 +79,12 @@ pub(crate) async fn restore_snapshot(
     restored?;
     record_elapsed_ms("consul.raft.restoreUserSnapshot", started);
     tracing::info!(index, from = %call.client(), "restored user snapshot");
+    if was_alive {
+        // The snapshot may lack the caller's node, which a session requires. The leader registers it again.
+        let topic = Topic::Node(node.clone());
+        let registered = api.services.reader.wait_until(topic, |view| is_alive(view, node));
+        let _ = tokio::time::timeout(NODE_REGISTRATION_TIMEOUT, registered).await;
+    }
     let mut lines: Vec<String> =
         provenance.skipped.iter().map(|skipped| format!("Left out: {skipped}\n")).collect();
     lines.extend(restored_global_tokens_warning(&api));
@@ -87,6 +98,11 @@ pub(crate) async fn restore_snapshot(
         tracing::info!(kind, count, reason, "skipped records of the snapshot");
     }
     Ok(if lines.is_empty() { empty_ok_response() } else { lines.concat().into_response() })
+}
+
+fn is_alive(view: &View, node: &NodeName) -> bool {
+    let check = view.node(node.folded()).and_then(|entry| entry.serf_health());
+    check.is_some_and(|it| it.status == HealthStatus::Passing)
 }
 
 /// After a restore in a secondary datacenter, returns a warning if the snapshot contained global
@@ -217,3 +233,6 @@ async fn propose_restore_command(
 
 /// Maximum number of received chunks waiting for the decoder.
 const BUFFERED_CHUNKS_MAX: usize = 4;
+
+/// The node stays unregistered if the snapshot has reserved its name for another machine.
+const NODE_REGISTRATION_TIMEOUT: Duration = Duration::from_secs(3);
