@@ -89,5 +89,6 @@ class Follow(Site):
         token = Path(self.folder, "token")
         token.write_text(old.put("acl/token", {"Policies": [{"Name": "most"}]})["SecretID"])
         copier = self.spawn(self.new, LICTOR, "import", "--from", old.http, "--follow", "--token-file", token)
-        until(lambda: "may not read every service" in copier.said(), "the warning")
+        until(lambda: "may not read every service" in copier.said() or copier.poll() is not None, "the warning")
+        self.assertIn("may not read every service; nothing is removed", copier.said())
         self.assertEqual(self.new.dig("web.service.consul"), ["10.0.0.1"])
