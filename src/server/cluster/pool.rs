@@ -239,7 +239,7 @@ impl PoolHandle {
         previous != rejection
     }
 
-    pub(super) fn rejection(&self) -> Option<MachineRejection> {
+    pub(crate) fn rejection(&self) -> Option<MachineRejection> {
         *lock(&self.rejection)
     }
 

@@ -100,7 +100,11 @@ impl CertificateIssuer {
                     None if view.pki().is_revoked(&key.digest()) => {
                         return Err(refused(EnrolmentError::Removed));
                     }
-                    None => return Err(unavailable(UNKNOWN_MACHINE)),
+                    None if view.is_ready() && self.proposer.leader_contact().has_leader => {
+                        return Err(unavailable(UNKNOWN_MACHINE));
+                    }
+                    // After a restart, the catalog may still lack machines that are in the log.
+                    None => return Err(unavailable("this server's catalog may be incomplete")),
                 }
             }
             RequestProof::AutoEncrypt { token, dns_names, addresses } => {

@@ -118,8 +118,10 @@ impl CertificateRenewer {
             self.update_membership();
             // Peers may be rejecting this agent because it has missed a rotation.
             let is_cut_off = !self.catalog.proposer.leader_contact().has_leader;
+            // Only a successful renewal ends a rejection.
+            let is_doubtful = is_cut_off || self.members.rejection().is_some();
             let is_suspect =
-                renewed_at.is_none_or(|at| is_cut_off && CUT_OFF_DELAY <= at.elapsed());
+                renewed_at.is_none_or(|at| is_doubtful && CUT_OFF_DELAY <= at.elapsed());
             if self.credentials.is_some() && (is_suspect || self.is_renewal_due()) {
                 match self.renew(is_cut_off).await {
                     Ok(()) => renewed_at = Some(Instant::now()),

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clock;
 use crate::cluster::pool::{PoolHandle, PoolKind};
+use crate::cluster::unavailability::MachineRejection;
 use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateIssuer, CertificateRequest, RequestProof,
     enrol_at_first_start, load_certificate,
@@ -121,6 +122,18 @@ async fn renewal_needs_the_key_and_the_name_of_one_machine() {
         // The agent may retry, because this server's replica could lack a recent enrolment.
         assert!(matches!(error, Some(CertificateError::Unavailable(_))), "{node}: {error:?}");
     }
+}
+
+#[tokio::test]
+async fn server_without_a_leader_does_not_call_a_machine_unknown() {
+    let server = IssuerHarness::new().await;
+    let rejection = async || {
+        let response = server.request("stranger", &new_key(), RequestProof::Renew).await;
+        parse_response(response).err().unwrap().rejection()
+    };
+    assert_eq!(rejection().await, Some(MachineRejection::Unknown));
+    server.api.isolate();
+    assert_eq!(rejection().await, None);
 }
 
 #[tokio::test]
