@@ -148,6 +148,8 @@ pub(crate) struct FakeCluster {
     pub(crate) should_refuse: AtomicBool,
     /// The ID of a service whose registration ACLs deny.
     pub(crate) denied_service: Mutex<Option<ServiceId>>,
+    /// The time that each proposal takes, if any.
+    pub(crate) latency: Mutex<Option<Duration>>,
     /// The number of proposals, including those that failed.
     pub(crate) proposal_count: AtomicUsize,
     /// The argument of the latest call to `subscribe_to_nodes`.
@@ -171,6 +173,7 @@ impl FakeCluster {
             should_panic: AtomicBool::new(false),
             should_refuse: AtomicBool::new(false),
             denied_service: Mutex::default(),
+            latency: Mutex::default(),
             proposal_count: AtomicUsize::new(0),
             subscribed_nodes: Mutex::default(),
             level: Mutex::new(CommandLevel::CURRENT),
@@ -210,6 +213,10 @@ impl Proposer for FakeCluster {
         Box::pin(async move {
             assert!(!self.should_panic.swap(false, Ordering::SeqCst), "injected catalog panic");
             self.proposal_count.fetch_add(1, Ordering::SeqCst);
+            let latency = *self.latency.lock().unwrap();
+            if let Some(latency) = latency {
+                tokio::time::sleep(latency).await;
+            }
             if !self.has_leader.load(Ordering::SeqCst) {
                 return Err(ProposeError::NoLeader);
             }

@@ -55,6 +55,8 @@ pub struct Agent {
     progress: watch::Receiver<SyncProgress>,
     /// Asks the catalog sync task to deregister the node. `None` after the first call to `leave`.
     leave: Arc<Mutex<Option<LeaveSender>>>,
+    /// Ends the current sync early, so that a backlog does not delay the leave.
+    leaving: CancellationToken,
     late_checks: Arc<ArcSwap<Vec<LateChecks>>>,
     /// Recent status changes of the local checks.
     pub history: ChangeHistory,
@@ -122,7 +124,7 @@ impl Agent {
         let (generation_sender, generation) = watch::channel(Generation::default());
         let (progress_sender, progress) = watch::channel(SyncProgress::default());
         let (requests, mut receiver) = mpsc::channel(AGENT_CALLS_MAX);
-        let (leave, mut leave_receiver) = oneshot::channel();
+        let ((leave, mut leave_receiver), leaving) = (oneshot::channel(), CancellationToken::new());
         let remote_jobs = RemoteJobRunner::new(
             Arc::clone(&options),
             Arc::clone(&proposer),
@@ -161,6 +163,7 @@ impl Agent {
             field_mask,
             refused: Mutex::default(),
             refused_items: Mutex::default(),
+            leaving: leaving.clone(),
         };
         let (stop_sync, mut component) =
             (stop.clone(), TaskSupervisor::new("synchronisation", &stop));
@@ -187,6 +190,7 @@ impl Agent {
             generation,
             progress,
             leave: Arc::new(Mutex::new(Some(leave))),
+            leaving,
             late_checks,
             history,
             problems,
@@ -375,6 +379,7 @@ impl Agent {
         if leave.send(LeaveRequest { may_return, done }).is_err() {
             return Err(shutting_down_error());
         }
+        self.leaving.cancel();
         reply.await.unwrap_or(Ok(())).map_err(AgentError::Storage)
     }
 

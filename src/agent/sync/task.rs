@@ -84,6 +84,8 @@ pub(crate) struct CatalogSyncer {
     /// The writes that the servers refused in the latest sync. Only the timer and local changes
     /// retry them.
     pub(crate) refused_items: Mutex<BTreeSet<SyncedItem>>,
+    /// Cancelled once a leave request is waiting.
+    pub(crate) leaving: CancellationToken,
 }
 
 /// The request of [`Agent::leave`](crate::Agent::leave).
@@ -314,8 +316,15 @@ impl CatalogSyncer {
         found.is_some_and(|found| found == own)
     }
 
+    /// A leave skips the remaining commands. It waits for those in flight, which could otherwise
+    /// register the node again.
     async fn propose_commands_concurrently(&self, commands: Vec<Command>) -> SyncOutcome {
-        let outcomes = stream::iter(commands).map(|command| self.propose_and_log_command(command));
+        let outcomes = stream::iter(commands).map(|command| async move {
+            if self.leaving.is_cancelled() {
+                return SyncOutcome::NoLeader;
+            }
+            self.propose_and_log_command(command).await
+        });
         outcomes
             .buffer_unordered(SYNC_COMMANDS_MAX)
             .fold(SyncOutcome::InSync, |all, one| async move { worst_outcome(all, one) })

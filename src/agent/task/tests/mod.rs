@@ -620,6 +620,20 @@ async fn leave_deregisters_node_permanently() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn leave_does_not_wait_for_a_backlog_of_writes() {
+    let services = (0..1_000).map(|it| service(&format!("s{it}"), Vec::new())).collect();
+    let files = FileDefinitions { services, ..FileDefinitions::default() };
+    let harness = AgentHarness::start(HarnessOptions { files, ..HarnessOptions::default() });
+    *harness.cluster.latency.lock().unwrap() = Some(seconds(1));
+    harness.wait_until("syncing", |harness| harness.format_catalog().contains("service")).await;
+    assert!(harness.format_catalog().lines().count() < 500);
+    tokio::time::timeout(seconds(3), harness.agent.leave(false)).await.unwrap().unwrap();
+    advance_time(seconds(30)).await;
+    check(&harness.format_catalog(), &expect!["no node"]);
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn rejected_file_definition_fails_startup() {
     let files = FileDefinitions { checks: vec![script_check("s")], ..FileDefinitions::default() };
     let result = AgentHarness::try_start(HarnessOptions { files, ..HarnessOptions::default() });
