@@ -92,6 +92,13 @@ class Actions(PageTest):
         until(lambda: agent.dig("pg.service.consul") == ["192.0.2.2"], "the standby takes over")
         agent.put("agent/check/pass/service:pg-1", "")
         self.open("dc1/services/pg/instances/m1/pg-1", "pg warning", "pg-1 held")
+        agent.put("catalog/maintenance?name=pg", "")
+        self.browser.sees("End maintenance")
+        self.browser.click("End maintenance")
+        self.browser.sees("The whole service is in maintenance")
+        self.browser.click("Close")
+        agent.must("DELETE", "catalog/maintenance?name=pg")
+        self.browser.sees("Release hold", "Start maintenance")
         self.assertNotIn("End maintenance", self.browser.text())
         self.confirm("Release hold", "pg will resolve to pg-1 on m1 instead of pg-2 on m1", "Yes, release",
                      lambda: agent.dig("pg.service.consul") == ["192.0.2.1"])

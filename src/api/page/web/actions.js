@@ -242,9 +242,11 @@ async function startMaintenance(target, caption) {
  * @param {string} caption
  */
 async function endMaintenance(target, caption) {
-  const all = await fetchMaintenance(target);
+  const records = await fetchMaintenance(target);
+  // Only "Release hold" may end a hold.
+  const all = records.filter(it => it.Kind !== 'failover');
   const own = all.filter(it => !it.Node === !target.node && !it.ServiceID === !target.service);
-  const stored = own.find(it => it.Kind !== 'agent' && (it.Kind !== 'failover' || own.length === 1));
+  const stored = own.some(it => it.Kind !== 'agent');
   const ofService = own.length === 0 && all.find(it => !it.Node);
   if (ofService) return showCommand('The whole service is in maintenance', 'any node', ofService.Command);
   const line = commandLine('maint', '-disable', target.service && `-service=${target.service}`);
@@ -253,8 +255,8 @@ async function endMaintenance(target, caption) {
   confirmAction({
     question: `${caption}?`,
     effect: [
-      `${target.service ? 'The instance' : 'Its instances'} will return to DNS if healthy.`,
-      stored?.Kind === 'failover' && h('b', {}, ' A standby has replaced it, and it will be the primary again.'),
+      `${target.service ? 'The instance' : 'Its instances'} will return to DNS if healthy`,
+      all.length < records.length ? ' and not held. A hold remains until you release it.' : '.',
       all.length > 1 && ' Other maintenance remains in effect.',
     ],
     label: 'Yes, end',

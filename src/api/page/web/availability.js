@@ -143,7 +143,7 @@ function chart({ Until, Services: [{ Service, Periods }], Events }, index, selec
   const plot = [layers(service, 5), ticks, event && layer('cursor', `M${positions[index]},0V1`)];
   const legend = totalsOf(service).map(([tone, text]) => h('span', {}, h('i', { class: tone }), text));
   /** @type {Intl.DateTimeFormatOptions} */
-  const format = spanMs > 2 * DAY_MS ? { month: 'short', day: 'numeric' } : { timeStyle: 'short' };
+  const format = spanMs > 2 * DAY_MS ? { month: 'short', day: 'numeric' } : { timeStyle: spanMs > 240_000 ? 'short' : 'medium' };
   const times = [0, 1, 2, 3].map(quarter => new Date(start + (quarter * spanMs) / 4).toLocaleString([], format));
   return h(
     'div',
