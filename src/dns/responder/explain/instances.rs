@@ -69,6 +69,7 @@ fn explain_service_verdict(
         best: selection.best,
         only_passing_key: "only_passing",
         no_checks_reason: "it has no checks",
+        now: answer_context.context.now,
     };
     let health = || match (criteria.exclusion(instance), selection.failing_open) {
         (Some(_), Some(FailOpenCounts { healthy, instances })) => format!(
@@ -112,6 +113,7 @@ pub(super) struct VerdictExplainer<'a> {
     /// The name of the setting behind [`HealthRule::only_passing`].
     pub(super) only_passing_key: &'static str,
     pub(super) no_checks_reason: &'static str,
+    pub(super) now: Now,
 }
 
 impl VerdictExplainer<'_> {
@@ -165,7 +167,10 @@ impl VerdictExplainer<'_> {
 
     /// Describes the check that determines the health of an instance.
     fn describe_worst_check(&self, instance: &Instance) -> String {
-        describe_check(self.health.checks(instance).min_by_key(|check| check.cause()))
+        describe_check(
+            self.health.checks(instance).min_by_key(|it| it.cause_at(self.now)),
+            self.now,
+        )
     }
 }
 
@@ -393,7 +398,7 @@ fn to_printable(character: char) -> char {
 
 /// Describes a check by its status, the time of its last status change and the first line of its
 /// output. For a maintenance check, shows the reason instead.
-pub(super) fn describe_check(check: Option<&Arc<Check>>) -> String {
+pub(super) fn describe_check(check: Option<&Arc<Check>>, now: Now) -> String {
     let Some(check) = check else { return "it has no checks".to_owned() };
     let since = Some(check.status_since).filter(|since| *since != Now::default());
     let since = since.map(|since| format!(" since {since}")).unwrap_or_default();
@@ -401,7 +406,6 @@ pub(super) fn describe_check(check: Option<&Arc<Check>>) -> String {
         let text: String = redacted_first_line(text).chars().map(to_printable).collect();
         if text.is_empty() { text } else { format!(": \"{text}\"") }
     };
-    let id = check.id.as_str();
     if check.is_maintenance() {
         let subject = if check.service.is_some() { "it" } else { "its node" };
         let reason = quote(maintenance_reason(&check.notes).unwrap_or_default());
@@ -409,7 +413,8 @@ pub(super) fn describe_check(check: Option<&Arc<Check>>) -> String {
         return format!("{subject} is {state}{since}{reason}");
     }
     let scope = if check.service.is_some() { "service" } else { "node" };
-    let (id, status, output) = (shorten_for_display(id), check.status, quote(&check.output));
+    let status = if check.is_in_first_run(now) { "starting" } else { check.status.as_str() };
+    let (id, output) = (shorten_for_display(check.id.as_str()), quote(&check.output));
     format!("{scope} check `{id}` is {status}{since}{output}")
 }
 

@@ -41,6 +41,7 @@ pub(super) fn explain_prepared_query_instances(
         best: Rank { priority, ..Rank::default() },
         only_passing_key: "OnlyPassing",
         no_checks_reason: "it has no applicable checks",
+        now: answer_context.context.now,
     };
     let service = (filter.service.as_str(), viewer);
     instances::explain_instances_with_filter(answer_context, eligible, service, |instance| {

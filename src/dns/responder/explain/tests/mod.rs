@@ -503,8 +503,9 @@ fn check_description_has_time_and_first_output_line() {
         let mut all = serde_json::json!({ "node": "n1", "id": "c", "status": "critical" });
         all.as_object_mut().unwrap().extend(check.as_object().unwrap().clone());
         let check = serde_json::from_value(all).unwrap();
-        assert_eq!(describe_check(Some(&Arc::new(check))), expected);
+        assert_eq!(describe_check(Some(&Arc::new(check)), Now(0)), expected);
     };
+    show(serde_json::json!({ "has_result": false }), "node check `c` is starting");
     let (output, since) = ("\n \u{1b}[2Jdisk \u{202e}full\nmore", 1_795_450_370_000_u64);
     show(
         serde_json::json!({ "output": output, "status_since": since }),
