@@ -74,18 +74,21 @@ fn render_outages(report: &TimelineReport, all: bool) -> Vec<String> {
                 _ => continue,
             };
             let text = format!("{service} {} {state}", if age == 0 { "is still" } else { "was" });
-            outages.push((&first.from, run.iter().map(|it| it.seconds).sum::<f64>(), text));
+            let seconds = run.iter().map(|it| it.seconds).sum::<f64>();
+            // A retired service stays down forever, and must not displace real outages.
+            let rank = if age == 0 && last.counts.instances == 0 { 0.0 } else { seconds };
+            outages.push((rank, &first.from, seconds, text));
         }
     }
-    outages.sort_by(|one, other| one.1.total_cmp(&other.1));
+    outages.sort_by(|one, other| one.0.total_cmp(&other.0));
     let hint = outages.first().map(|_| "Add a service's name to see why.".to_owned());
     outages.extend(report.gaps.iter().map(|gap| {
         let text =
             if gap.is_leaderless { "the cluster had no leader" } else { "no server has data" };
-        (&gap.from, gap.seconds, text.to_owned())
+        (f64::MAX, &gap.from, gap.seconds, text.to_owned())
     }));
     let omitted = if all { 0 } else { outages.len().saturating_sub(OUTAGES_MAX) };
-    let rows = outages.into_iter().skip(omitted).map(|(from, seconds, text)| {
+    let rows = outages.into_iter().skip(omitted).map(|(_, from, seconds, text)| {
         vec![
             from.get(5..19).unwrap_or(from).replace('T', " "),
             format!("for {}", format_seconds(seconds)),
@@ -210,5 +213,24 @@ mod tests {
         let services = serde_json::from_value(services).unwrap();
         let report = TimelineReport { services, ..TimelineReport::default() };
         assert_eq!(render_outages(&report, false)[0], "01-02 03:00:00  for 2m  web was down");
+    }
+
+    #[test]
+    fn retired_services_do_not_displace_an_outage() {
+        let service = |name: &str, seconds: u32, instances: u8| {
+            let period = json!({
+                "From": "2026-01-02T03:00:00Z", "Seconds": seconds, "State": "down",
+                "InDNS": 0, "Instances": instances, "Maintenance": 0,
+            });
+            let service = json!({
+                "Service": name, "DownSeconds": seconds, "MaintenanceSeconds": 0,
+                "UnknownSeconds": 0, "Periods": [period],
+            });
+            serde_json::from_value(service).unwrap()
+        };
+        let retired = (0..OUTAGES_MAX).map(|it| service(&format!("job{it}"), 600, 0));
+        let services = retired.chain([service("web", 20, 1)]).collect();
+        let report = TimelineReport { services, ..TimelineReport::default() };
+        assert!(render_outages(&report, false)[0].contains("web is still down"));
     }
 }

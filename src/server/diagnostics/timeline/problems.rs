@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lictor_api::{AgentReport, ClusterSummary};
 use lictor_base::model::maintenance::MaintenanceTarget;
-use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::consumers::{
     ConsumerOrigin, ConsumerRecord, LookupName, LookupProtocol,
@@ -155,7 +155,9 @@ fn find_vanished_names(
             LookupProtocol::Dns => DNS_GRACE,
             LookupProtocol::Http => HTTP_GRACE,
         };
+        let instance = removal.node.clone().zip(ServiceId::new(&removal.id).ok());
         let targets = [
+            instance.map(|(node, id)| MaintenanceTarget::Instance(node, id)),
             removal.node.clone().map(MaintenanceTarget::Node),
             Some(MaintenanceTarget::Service(name.name.clone())),
         ];

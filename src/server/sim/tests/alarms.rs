@@ -122,6 +122,7 @@ const HARMLESS: &[&str] = &[
     r#"a1 registers {"Name":"db","Address":"db.example.test"}"#,
     "a4 agent/leave; wait 15",
     "n1 catalog/maintenance?node=a1; a1 agent/leave; a4 asks web",
+    "n1 catalog/maintenance?node=a1&service=web1; a1 agent/leave; a4 asks web",
     "a1 agent/service/maintenance/web1?enable=true&reason=(failback+%3D+false)",
     "n1 catalog/maintenance?name=web&reason=it+failed+and+a+standby+took+over+(failback+%3D+false)",
     "a1 agent/service/deregister/web1; wait 3; n1 dies; wait 5; n2 catalog/history/dismiss?service=web; n1 starts; wait 5; n1 asks web",

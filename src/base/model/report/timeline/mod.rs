@@ -145,7 +145,8 @@ impl InstanceCounts {
         let all = self.in_dns.saturating_add(self.failing);
         let healthy = self.in_dns.saturating_sub(if only_passing { self.warning } else { 0 });
         let is_open = is_failing_open(fail_open, healthy as usize, (all - healthy) as usize);
-        self.in_dns = if is_open { all } else { healthy };
+        (self.in_dns, self.failing) =
+            if is_open { (all, all - healthy) } else { (healthy, self.failing) };
         is_open
     }
 }

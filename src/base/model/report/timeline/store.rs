@@ -205,9 +205,10 @@ impl Timeline {
 
     fn has_outage(&self) -> bool {
         let steps = || self.events().filter_map(|it| Some((it.at.time, it.counts?)));
+        // The reader's `only_passing` may exclude the instances that warn.
         let down = steps()
             .zip(steps().skip(1))
-            .filter(|((_, it), _)| it.in_dns + it.starting == 0 && 0 < it.instances);
+            .filter(|((_, it), _)| it.in_dns + it.starting == it.warning && 0 < it.instances);
         OUTAGE_MIN <= down.map(|((start, _), (end, _))| end.since(start)).sum::<Duration>()
     }
 

@@ -170,6 +170,20 @@ fn short_lived_service_is_listed_if_its_outages_add_up() {
 }
 
 #[test]
+fn warnings_count_as_failures_with_only_passing() {
+    let counts =
+        InstanceCounts { in_dns: 1, instances: 1, warning: 1, ..InstanceCounts::default() };
+    let warning = ServiceEvent { counts: Some(counts), ..step("job", 20, 1, 1) };
+    let store = store(&[(0, 100)], [step("job", 15, 1, 1), warning, step("job", 35, 0, 0)]);
+    let mut extract = store.extract(&TimelineQuery { service: None, from: Now(0) }, |_| false);
+    let mut policy = SelectionPolicy::default();
+    policy.fail_open.insert("job", Some(0));
+    extract.apply_settings(true, &policy);
+    let report = TimelineReport::merge(vec![extract], &(Now(20_000)..Now(30_000)));
+    assert_eq!(report.services[0].periods[0].state, AvailabilityState::Degraded);
+}
+
+#[test]
 fn instances_that_fail_open_in_one_command_never_leave_dns() {
     let failure = |failing| ServiceEvent {
         kind: EventKind::Left,
