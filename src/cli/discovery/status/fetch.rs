@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use lictor_base::model::cluster::member::Member;
-use lictor_base::model::config::dns::FailOpenReport;
 use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{
     DUPLICATE_CLUSTER_NOTICE, Problem, ProblemKind, describe_overdue_renewal,
@@ -49,7 +48,7 @@ pub(super) async fn fetch_details(
         leader: fetch_json_or_default(client, &leader).await?,
         nodes: fetch_json_or_default(client, &nodes).await?,
         servers: fetch_server_health(client).await?,
-        failing_open: fetch_services_failing_open(client).await?,
+        failing_open: fetch_if_available(client, FAIL_OPEN_PATH).await?,
         only_passing: agent.debug_config.only_passing,
         is_duplicate: agent.notices().any(|(key, _)| key == DUPLICATE_CLUSTER_NOTICE),
         other_problems: Vec::new(),
@@ -61,7 +60,10 @@ pub(super) async fn fetch_other_problems(
     client: &AgentClient,
     datacenter: Option<&str>,
 ) -> Vec<Problem> {
-    let members = fetch_members_with_overdue_renewal(client).await.unwrap_or_default();
+    // Consul may ignore the filter.
+    let filter = Some(format!("\"{}\" in Tags", Member::RENEWAL_OVERDUE_TAG));
+    let request = ApiRequest::get(ERROR_CONTEXT, "/v1/agent/members").with_param("filter", filter);
+    let members = fetch_json_or_default(client, &request).await.unwrap_or_default();
     let flapping = fetch_flapping_checks(client).await.into_iter().flatten();
     let flapping = flapping.map(|output| Problem {
         kind: ProblemKind::Flapping,
@@ -69,14 +71,6 @@ pub(super) async fn fetch_other_problems(
         ..Problem::default()
     });
     flapping.chain(select_overdue_renewals(members, datacenter)).collect()
-}
-
-/// Returns `None` if the agent does not list its members. Consul may ignore the filter.
-async fn fetch_members_with_overdue_renewal(client: &AgentClient) -> Option<Vec<AgentMember>> {
-    let filter = format!("\"{}\" in Tags", Member::RENEWAL_OVERDUE_TAG);
-    let request =
-        ApiRequest::get(ERROR_CONTEXT, "/v1/agent/members").with_param("filter", Some(filter));
-    fetch_json_or_default(client, &request).await.ok()
 }
 
 /// Returns a problem for each live member whose renewal is overdue. An agent lists the
@@ -107,23 +101,16 @@ async fn fetch_flapping_checks(client: &AgentClient) -> Option<Vec<String>> {
     Some(history.summary.into_iter().filter(|line| line.flaps).map(|line| line.text).collect())
 }
 
-/// Fetches the services that fail open. The list is empty if the agent lacks the endpoint.
-pub(super) async fn fetch_services_failing_open(
+/// Returns the default value if the agent lacks the endpoint, or the token may not read it.
+pub(super) async fn fetch_if_available<T: DeserializeOwned + Default>(
     client: &AgentClient,
-) -> Result<Vec<FailOpenReport>, CliError> {
-    let response = client.send(&ApiRequest::get(ERROR_CONTEXT, "/v1/dns/fail-open")).await?;
-    match response.status {
-        200 => decode_json(ERROR_CONTEXT, &response.body),
-        _ => Ok(Vec::new()),
-    }
-}
-
-/// Fetches the agent's settings and notices. They are empty if the token lacks `agent:read`.
-pub(super) async fn fetch_agent_self(client: &AgentClient) -> Result<AgentSelf, CliError> {
-    let response = client.send(&ApiRequest::get(ERROR_CONTEXT, "/v1/agent/self")).await?;
-    match response.status {
-        200 => decode_json(ERROR_CONTEXT, &response.body),
-        _ => Ok(AgentSelf::default()),
+    path: &str,
+) -> Result<T, CliError> {
+    let response = client.send(&ApiRequest::get(ERROR_CONTEXT, path)).await?;
+    if response.status == 200 {
+        decode_json(ERROR_CONTEXT, &response.body)
+    } else {
+        Ok(T::default())
     }
 }
 
@@ -146,6 +133,8 @@ pub(super) async fn fetch_json_or_default<T: DeserializeOwned + Default>(
     let body = client.send(request).await?.into_body(ERROR_CONTEXT)?;
     Ok(decode_json::<Option<T>>(ERROR_CONTEXT, &body)?.unwrap_or_default())
 }
+
+pub(super) const FAIL_OPEN_PATH: &str = "/v1/dns/fail-open";
 
 /// Time limit for the history. The agent collects it from all servers, and waits two seconds for
 /// one that does not respond.

@@ -18,8 +18,8 @@ use crate::arguments::too_many_args_error;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::discovery::consumers;
 use crate::discovery::status::fetch::{
-    fetch_agent_self, fetch_details, fetch_json_or_default, fetch_other_problems,
-    fetch_services_failing_open, fetch_summary,
+    FAIL_OPEN_PATH, fetch_details, fetch_if_available, fetch_json_or_default, fetch_other_problems,
+    fetch_summary,
 };
 use crate::discovery::status::problems::CheckResult;
 use crate::discovery::status::report::{StatusData, StatusReport};
@@ -111,7 +111,7 @@ fn open_client(flags: &Flags, output: &mut Output) -> Result<AgentClient, CliErr
 /// Prints the status of the cluster or of one service.
 fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliError> {
     let client = open_client(flags, output)?;
-    let agent = client.block_on(fetch_agent_self(&client))?;
+    let agent: AgentSelf = client.block_on(fetch_if_available(&client, "/v1/agent/self"))?;
     let result = match flags.operands.first() {
         Some(name) => print_service(&client, &agent, name, flags, output),
         None => print_cluster(&client, &agent, flags, output),
@@ -187,7 +187,7 @@ async fn fetch_cluster(
     };
     let failing_open = match &details {
         Some(report) => report.failing_open.clone(),
-        None => fetch_services_failing_open(client).await?,
+        None => fetch_if_available(client, FAIL_OPEN_PATH).await?,
     };
     Ok((Overview { failing_open, ..summary }, details))
 }
