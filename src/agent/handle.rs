@@ -124,7 +124,7 @@ impl Agent {
         let (generation_sender, generation) = watch::channel(Generation::default());
         let (progress_sender, progress) = watch::channel(SyncProgress::default());
         let (requests, mut receiver) = mpsc::channel(AGENT_CALLS_MAX);
-        let ((leave, mut leave_receiver), leaving) = (oneshot::channel(), CancellationToken::new());
+        let ((leave, leave_receiver), leaving) = (oneshot::channel(), CancellationToken::new());
         let remote_jobs = RemoteJobRunner::new(
             Arc::clone(&options),
             Arc::clone(&proposer),
@@ -146,7 +146,7 @@ impl Agent {
         let (history, problems) = (task.history.clone(), options.problems.clone());
         let late_checks = Arc::clone(&task.late_checks.published);
         let field_mask = FieldMask::new(Arc::clone(&proposer), reader.clone(), clock);
-        let mut syncer = CatalogSyncer {
+        let syncer = CatalogSyncer {
             options,
             local: Arc::clone(&local),
             generation: generation.clone(),
@@ -165,16 +165,7 @@ impl Agent {
             refused_items: Mutex::default(),
             leaving: leaving.clone(),
         };
-        let (stop_sync, mut component) =
-            (stop.clone(), TaskSupervisor::new("synchronisation", &stop));
-        tasks.spawn(in_current_sim_process(async move {
-            let (sync, leave) = (&mut syncer, &mut leave_receiver);
-            while component
-                .run_and_back_off_on_panic(sync::task::run(sync, leave, &stop_sync))
-                .await
-            {}
-            syncer.progress.send_replace(SyncProgress::STOPPED);
-        }));
+        tasks.spawn(in_current_sim_process(supervise_sync(syncer, leave_receiver, stop.clone())));
         let mut component = TaskSupervisor::new("checks", &stop);
         tasks.spawn(in_current_sim_process(async move {
             while component.run_and_back_off_on_panic(task.run(&mut receiver, &stop)).await {}
@@ -451,6 +442,18 @@ impl Agent {
             }
         }
     }
+}
+
+async fn supervise_sync(
+    mut syncer: CatalogSyncer,
+    mut leave: oneshot::Receiver<LeaveRequest>,
+    stop: CancellationToken,
+) {
+    let mut component = TaskSupervisor::new("synchronisation", &stop);
+    while component.run_and_back_off_on_panic(sync::task::run(&mut syncer, &mut leave, &stop)).await
+    {
+    }
+    syncer.progress.send_replace(SyncProgress::STOPPED);
 }
 
 fn shutting_down_error() -> AgentError {
