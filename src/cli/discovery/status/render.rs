@@ -30,11 +30,8 @@ pub(super) fn render_report(
     }
     sections.push(render_totals(summary));
     let nodes = details.iter().flat_map(|report| &report.nodes);
-    let rows: Vec<_> =
-        nodes.filter(|it| it.status != HealthSeverity::Passing).map(node_row).collect();
-    if !rows.is_empty() {
-        sections.push(render_table_within_width(["Node", "Status", "Reason"], rows, width));
-    }
+    let rows = nodes.filter(|it| it.status != HealthSeverity::Passing).map(node_row).collect();
+    sections.extend(render_table_within_width(["Node", "Status", "Reason"], rows, width));
     let rows = match details {
         Some(report) => report.services.iter().flat_map(service_rows).collect(),
         None if summary.problems.is_empty() => passing_service_rows(summary, ROWS_MAX),
@@ -44,9 +41,7 @@ pub(super) fn render_report(
             passing_service_rows(summary, SCREEN_LINES.saturating_sub(used + 3))
         }
     };
-    if !rows.is_empty() {
-        sections.push(render_table_within_width(["Service", "Passing", "Reason"], rows, width));
-    }
+    sections.extend(render_table_within_width(["Service", "Passing", "Reason"], rows, width));
     sections.join("\n\n")
 }
 
@@ -143,18 +138,18 @@ fn format_failure_reason(instance: &InstanceStatusReport) -> String {
     }
 }
 
-/// Renders a three-column table within `width`. The first column takes at most a third.
+/// Renders a table within `width`, unless it has no rows. The first column takes at most a third.
 fn render_table_within_width(
     heading: [&str; 3],
     mut rows: Vec<Vec<String>>,
     width: usize,
-) -> String {
+) -> Option<String> {
     for cell in rows.iter_mut().filter_map(|row| row.first_mut()) {
         *cell = truncate(cell, (width / 3).max(NAME_WIDTH_MIN));
     }
     rows.insert(0, row(&heading));
     fit_last_column(&mut rows, width);
-    render_rows(&rows)
+    (1 < rows.len()).then(|| render_rows(&rows))
 }
 
 /// Truncates the last column to the space that the other columns leave within `width`. A cell

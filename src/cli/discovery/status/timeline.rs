@@ -161,17 +161,13 @@ fn summarize(availability: &Availability, span: Duration) -> String {
     let Availability { service, down_seconds, unknown_seconds, periods, .. } = availability;
     let [down, unknown, span] =
         [*down_seconds, *unknown_seconds, span.as_secs_f64()].map(format_seconds);
-    let is_down = periods
-        .last()
-        .is_some_and(|it| it.counts.in_dns == 0 && it.state != AvailabilityState::Unknown);
-    let is_gone = periods.last().is_some_and(|it| it.counts.instances == 0);
-    let outage = match (0.0 < *down_seconds, is_down) {
-        (true, true) if is_gone => format!(
-            "{service} was down for {down} of {span}, including the time since it was deregistered."
-        ),
-        (true, true) => format!("{service} was down for {down} of {span}, and still is."),
-        (true, false) => format!("{service} was down for {down} of {span}."),
-        (false, _) => format!("{service} has no recorded outage in {span}."),
+    let known = periods.last().filter(|it| it.state != AvailabilityState::Unknown);
+    let was_down = format!("{service} was down for {down} of {span}");
+    let outage = match known.map(|it| (it.counts.in_dns, it.counts.instances)) {
+        _ if *down_seconds <= 0.0 => format!("{service} has no recorded outage in {span}."),
+        Some((0, 0)) => format!("{was_down}, including the time since it was deregistered."),
+        Some((0, _)) => format!("{was_down}, and still is."),
+        _ => format!("{was_down}."),
     };
     if *unknown_seconds < 1.0 {
         outage
