@@ -15,7 +15,6 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::{Author, ChangeHistory, ChangeSource};
 use lictor_base::problems::ProblemList;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
-use lictor_base::util::lock::lock;
 use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::diff::diff_maps;
 use lictor_state::cluster::Proposer;
@@ -53,10 +52,8 @@ pub struct Agent {
     /// The sequence numbers of the latest `LocalView`s that the catalog sync task has tried to sync
     /// and has synced successfully.
     progress: watch::Receiver<SyncProgress>,
-    /// Asks the catalog sync task to deregister the node. `None` after the first call to `leave`.
-    leave: Arc<Mutex<Option<LeaveSender>>>,
-    /// Ends the current sync early, so that a backlog does not delay the leave.
-    leaving: CancellationToken,
+    /// Asks the catalog sync task to deregister the node.
+    leave: mpsc::Sender<LeaveRequest>,
     late_checks: Arc<ArcSwap<Vec<LateChecks>>>,
     /// Recent status changes of the local checks.
     pub history: ChangeHistory,
@@ -80,9 +77,6 @@ impl LocalViewWatcher {
         }
     }
 }
-
-/// The channel on which `leave` asks the catalog sync task to deregister this node.
-type LeaveSender = oneshot::Sender<LeaveRequest>;
 
 impl Agent {
     /// Loads the persisted state, applies the definitions in `files`, and spawns the check and sync
@@ -124,7 +118,7 @@ impl Agent {
         let (generation_sender, generation) = watch::channel(Generation::default());
         let (progress_sender, progress) = watch::channel(SyncProgress::default());
         let (requests, mut receiver) = mpsc::channel(AGENT_CALLS_MAX);
-        let ((leave, leave_receiver), leaving) = (oneshot::channel(), CancellationToken::new());
+        let (leave, leave_receiver) = mpsc::channel(1);
         let remote_jobs = RemoteJobRunner::new(
             Arc::clone(&options),
             Arc::clone(&proposer),
@@ -163,9 +157,9 @@ impl Agent {
             field_mask,
             refused: Mutex::default(),
             refused_items: Mutex::default(),
-            leaving: leaving.clone(),
+            leave: leave_receiver,
         };
-        tasks.spawn(in_current_sim_process(supervise_sync(syncer, leave_receiver, stop.clone())));
+        tasks.spawn(in_current_sim_process(supervise_sync(syncer, stop.clone())));
         let mut component = TaskSupervisor::new("checks", &stop);
         tasks.spawn(in_current_sim_process(async move {
             while component.run_and_back_off_on_panic(task.run(&mut receiver, &stop)).await {}
@@ -180,8 +174,7 @@ impl Agent {
             local,
             generation,
             progress,
-            leave: Arc::new(Mutex::new(Some(leave))),
-            leaving,
+            leave,
             late_checks,
             history,
             problems,
@@ -362,15 +355,11 @@ impl Agent {
     ///
     /// # Errors
     /// Returns [`AgentError::Storage`] with the catalog's error message if the deregistration
-    /// fails.
+    /// fails, or if the agent has already stopped syncing.
     pub async fn leave(&self, may_return: bool) -> Result<(), AgentError> {
-        let leave = lock(&self.leave).take();
-        let Some(leave) = leave else { return Ok(()) };
         let (done, reply) = oneshot::channel();
-        if leave.send(LeaveRequest { may_return, done }).is_err() {
-            return Err(shutting_down_error());
-        }
-        self.leaving.cancel();
+        let request = LeaveRequest { may_return, done };
+        self.leave.send(request).await.map_err(|_| shutting_down_error())?;
         reply.await.unwrap_or(Ok(())).map_err(AgentError::Storage)
     }
 
@@ -444,15 +433,9 @@ impl Agent {
     }
 }
 
-async fn supervise_sync(
-    mut syncer: CatalogSyncer,
-    mut leave: oneshot::Receiver<LeaveRequest>,
-    stop: CancellationToken,
-) {
+async fn supervise_sync(mut syncer: CatalogSyncer, stop: CancellationToken) {
     let mut component = TaskSupervisor::new("synchronisation", &stop);
-    while component.run_and_back_off_on_panic(sync::task::run(&mut syncer, &mut leave, &stop)).await
-    {
-    }
+    while component.run_and_back_off_on_panic(sync::task::run(&mut syncer, &stop)).await {}
     syncer.progress.send_replace(SyncProgress::STOPPED);
 }
 

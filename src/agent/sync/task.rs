@@ -84,8 +84,7 @@ pub(crate) struct CatalogSyncer {
     /// The writes that the servers refused in the latest sync. Only the timer and local changes
     /// retry them.
     pub(crate) refused_items: Mutex<BTreeSet<SyncedItem>>,
-    /// Cancelled once a leave request is waiting.
-    pub(crate) leaving: CancellationToken,
+    pub(crate) leave: mpsc::Receiver<LeaveRequest>,
 }
 
 /// The request of [`Agent::leave`](crate::Agent::leave).
@@ -96,13 +95,8 @@ pub(crate) struct LeaveRequest {
 
 /// Syncs until `stop` is cancelled or a leave request arrives. May be called again after a panic,
 /// and then starts with a full sync.
-pub(crate) async fn run(
-    syncer: &mut CatalogSyncer,
-    leave: &mut oneshot::Receiver<LeaveRequest>,
-    stop: &CancellationToken,
-) {
+pub(crate) async fn run(syncer: &mut CatalogSyncer, stop: &CancellationToken) {
     syncer.baseline = None;
-    let mut is_leave_open = !leave.is_terminated();
     let mut rng = fastrand::Rng::with_seed(syncer.options.seed ^ JITTER_SEED);
     let mut timer = SyncTimer::new(syncer.clock.now());
     let mut deferred = DeferredOutputs::default();
@@ -121,19 +115,11 @@ pub(crate) async fn run(
             biased;
             // Poll shutdown and leave first, so that a stream of changes cannot starve them.
             () = stop.cancelled() => break,
-            result = &mut *leave, if is_leave_open => match result {
-                Ok(LeaveRequest { may_return, done }) => {
-                    // The receiver has been dropped if the caller stopped waiting.
-                    let _ = done.send(syncer.deregister_node(may_return).await);
-                    break;
-                }
-                // All `Agent` handles were dropped, so no leave request can arrive. The
-                // registrations stay in the catalog.
-                Err(_) => {
-                    is_leave_open = false;
-                    continue;
-                }
-            },
+            Some(LeaveRequest { may_return, done }) = syncer.leave.recv() => {
+                // The receiver has been dropped if the caller stopped waiting.
+                let _ = done.send(syncer.deregister_node(may_return).await);
+                break;
+            }
             () = syncer.field_mask.wait_for_higher_level() => is_upgraded = true,
             // The catalog was replaced, for example by a snapshot restore, so its data about this
             // node may be outdated. Run a full sync.
@@ -320,7 +306,7 @@ impl CatalogSyncer {
     /// register the node again.
     async fn propose_commands_concurrently(&self, commands: Vec<Command>) -> SyncOutcome {
         let outcomes = stream::iter(commands).map(|command| async move {
-            if self.leaving.is_cancelled() {
+            if !self.leave.is_empty() {
                 return SyncOutcome::NoLeader;
             }
             self.propose_and_log_command(command).await

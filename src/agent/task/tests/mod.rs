@@ -613,7 +613,7 @@ async fn leave_deregisters_node_permanently() {
     harness.agent.leave(false).await.unwrap();
     check(&harness.format_catalog(), &expect!["no node"]);
     harness.agent.register_service(service("late", Vec::new()), false).await.unwrap();
-    harness.agent.leave(false).await.unwrap();
+    harness.agent.leave(false).await.unwrap_err();
     advance_time(seconds(300)).await;
     check(&harness.format_catalog(), &expect!["no node"]);
     harness.shutdown().await;
