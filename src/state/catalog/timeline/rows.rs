@@ -69,14 +69,11 @@ impl CatalogVersion {
                 (new.status.as_str(), &*new.output)
             }
             RowChange::Check(old, new) => {
-                let check = old.xor(new).filter(|it| it.is_maintenance())?;
-                let state = match (check.cause().is_failover(), new) {
-                    (true, Some(_)) => check.cause().label(),
-                    (true, None) => "released",
-                    (false, Some(_)) => "in maintenance",
-                    (false, None) => "back from maintenance",
-                };
-                (state, maintenance_reason(&check.notes).unwrap_or_default())
+                let check = new.or(old).filter(|it| it.is_maintenance())?;
+                (
+                    describe_exclusion(old, new)?,
+                    maintenance_reason(&check.notes).unwrap_or_default(),
+                )
             }
         };
         let mut entry = HistoryEntry::for_node(&node.node.name, state);
@@ -93,7 +90,9 @@ impl CatalogVersion {
             (entry.kind, entry.id) = (HistoryKind::Service, id.to_string());
             entry.service = Some(name.clone());
         }
-        if let RowChange::Check(Some(_), Some(check)) = change {
+        if let RowChange::Check(Some(old), Some(check)) = change
+            && old.status != check.status
+        {
             let (id, find) = (instance.map(|it| it.0), |id: String| node.checks.get(id.as_str()));
             (entry.kind, entry.id) = (HistoryKind::Check, check.id.to_string());
             entry.is_in_maintenance = maintenance_check_ids(id).any(|id| find(id).is_some());
@@ -105,5 +104,20 @@ impl CatalogVersion {
             }
         }
         Some(entry)
+    }
+}
+
+/// Names the change of a maintenance check, which shows a maintenance, a failover or both.
+fn describe_exclusion(old: Option<&Check>, new: Option<&Check>) -> Option<&'static str> {
+    let [before, after] = [old, new].map(|it| it.map(Check::cause).unwrap_or_default());
+    let is_maintenance = |it| matches!(it, CheckCause::Maintenance | CheckCause::HeldInMaintenance);
+    let is_failover = |it: CheckCause| it.is_failover() || it.is_hold();
+    match (is_maintenance(before), is_maintenance(after)) {
+        (false, true) => Some("in maintenance"),
+        (true, false) => Some("back from maintenance"),
+        // An agent's maintenance hides a failover, and does not end it.
+        (true, true) if old?.name != new?.name => None,
+        _ if is_failover(after) => (before != after).then(|| after.label()),
+        _ => is_failover(before).then_some("released"),
     }
 }
