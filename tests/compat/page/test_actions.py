@@ -9,6 +9,10 @@ OLDER_SERVER = """const parse = JSON.parse;
 const added = /^(Problem.*|.*States|State|InDNS|InstancesInDNS|IsServer)$/;
 JSON.parse = text => parse(text, (key, value) => (added.test(key) && !text.includes('"Changes"') ? undefined : value));
 """
+# Servers before 0.16.0 do not send the cause of a check.
+SERVER_WITHOUT_CAUSES = """const parse = JSON.parse;
+JSON.parse = text => parse(text, (key, value) => (key === 'Cause' && value === 'held' ? undefined : value));
+"""
 
 
 class Actions(PageTest):
@@ -98,8 +102,16 @@ class Actions(PageTest):
         self.browser.sees("The whole service is in maintenance")
         self.browser.click("Close")
         agent.must("DELETE", "catalog/maintenance?name=pg")
+        agent.put("agent/service/maintenance/pg-1?enable=true&reason=rebuild")
+        self.open("dc1/nodes/m1", "pg-1 held rebuild")
+        self.open("dc1/services/pg/instances/m1/pg-1", "pg warning", "pg-1 held rebuild")
+        self.confirm("End maintenance", "A hold remains", "Yes, end",
+                     lambda: len(agent.get("catalog/maintenance")) == 1)
         self.browser.sees("Release hold", "Start maintenance")
         self.assertNotIn("End maintenance", self.browser.text())
+        self.browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=SERVER_WITHOUT_CAUSES)
+        self.open("dc1/nodes/m1", "pg-1 held")
+        self.open("dc1/services/pg/instances/m1/pg-1", "Release hold", "Start maintenance")
         self.confirm("Release hold", "pg will resolve to pg-1 on m1 instead of pg-2 on m1", "Yes, release",
                      lambda: agent.dig("pg.service.consul") == ["192.0.2.1"])
 

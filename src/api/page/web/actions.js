@@ -2,12 +2,12 @@
 
 import { datacenter, encode, href, isDotSegment, isRemote } from './address.js';
 import { describeError, fetchJson, fetchSelf, tryFetchJson } from './api.js';
-import { nodeStateOf } from './catalog.js';
+import { fetchMaintenance, nodeStateOf } from './catalog.js';
 import { describeConsumers, listNames } from './consumers.js';
 import { h, show } from './dom.js';
 import { button, commandLine, copyable, form, p, toast } from './parts.js';
 
-/** @import { Check, Instance } from './catalog.js' */
+/** @import { Check, Instance, Target } from './catalog.js' */
 
 /**
  * Opens a confirmation dialog. If `run` fails, the dialog stays open and shows the error.
@@ -179,14 +179,6 @@ function deregister(node, id) {
     },
   });
 }
-
-/**
- * @typedef {{ node?: string, service?: string, name?: string }} Target A node, one of its instances, or a service.
- * @typedef {{ Kind: string, Node?: string, ServiceID?: string, Command: string }} Maintenance
- */
-
-/** @type {(target: Target) => Promise<Maintenance[]>} */
-const fetchMaintenance = async target => (await tryFetchJson('catalog/maintenance', target)).value ?? [];
 
 /** @type {(target: Target) => Promise<boolean>} */
 const isOnThisAgent = async ({ node, service }) =>

@@ -1,12 +1,15 @@
 // Watches a single service or node, and declares the API's types for them.
 
 import { encode, isDotSegment } from './address.js';
-import { watch } from './api.js';
+import { tryFetchJson, watch } from './api.js';
 
 /**
  * @typedef {{ isFiltered: boolean, hasLeader: boolean, isChanged: boolean }} ResponseMeta
  * @typedef {{ Region?: string, Zone?: string }} Locality
- * @typedef {{ CheckID: string, ServiceID: string, Status: string, Cause?: string }} Check
+ * @typedef {{ Node?: string, ServiceID?: string, ServiceName?: string }} Subject
+ * @typedef {Subject & { CheckID: string, Status: string, Cause?: string }} Check
+ * @typedef {Subject & { Kind: string, Command: string }} Maintenance
+ * @typedef {{ node?: string, service?: string, name?: string }} Target A node, one of its instances, or a service.
  * @typedef {{ Node: string, Address: string, Locality?: Locality }} CatalogNode
  * @typedef {object} Service
  * @property {string} ID
@@ -59,6 +62,26 @@ export function instancesOf(node) {
     Service: service,
     Checks: [...(checks.get('') ?? []), ...(checks.get(service.ID) ?? [])],
   }));
+}
+
+/** @type {(target: Target) => Promise<Maintenance[]>} */
+export const fetchMaintenance = async target => (await tryFetchJson('catalog/maintenance', target)).value ?? [];
+
+/**
+ * Gives each hold's check its cause. An agent's maintenance replaces that check, and an older server sends no cause.
+ * @param {Check[]} checks
+ * @param {Target} target
+ */
+export async function markHolds(checks, target) {
+  const plain = checks.filter(it => !it.Cause && it.CheckID.startsWith('_service_maintenance:'));
+  const records = plain.length > 0 ? await fetchMaintenance(target) : [];
+  for (const hold of records.filter(it => it.Kind === 'failover')) {
+    /** @type {(it: Subject) => boolean} */
+    const applies = ({ Node, ServiceID, ServiceName }) =>
+      Node ? Node === hold.Node && ServiceID === hold.ServiceID : ServiceName === hold.ServiceName;
+    const check = plain.find(applies);
+    if (check) check.Cause = records.filter(applies).length > 1 ? 'held_in_maintenance' : 'held';
+  }
 }
 
 /**

@@ -3,7 +3,7 @@
 import { nodeAction } from './actions.js';
 import { encode, href, isDotSegment, isRemote } from './address.js';
 import { tryFetchJson, watch } from './api.js';
-import { instancesOf, nodeStateOf, sourceOf, watchNode } from './catalog.js';
+import { instancesOf, markHolds, nodeStateOf, sourceOf, watchNode } from './catalog.js';
 import { leaderMark, versionOf } from './cluster.js';
 import { h, show } from './dom.js';
 import { STATES, badge, bar, checkList, inDnsText, stateOfCounts, worstOf } from './health.js';
@@ -123,6 +123,7 @@ export function node(name) {
     const [addRole, { value: held }] = await Promise.all([
       loadRoles(found?.ID),
       isDotSegment(name) ? {} : tryFetchJson(`session/node/${encode(name)}`),
+      markHolds(found?.Checks ?? [], { node: name }),
     ]);
     const missing = card(null, emptyState('This node does not exist, or ACLs hide it'));
     show(top, found ? nodeSummary(addRole(found), parent) : [heading(name, { parent }), missing]);

@@ -4,7 +4,7 @@ import { dismissButton, instanceAction, serviceAction } from './actions.js';
 import { agent, datacenter, encode, href, isRemote } from './address.js';
 import { pause, tryFetchJson } from './api.js';
 import { availabilityCard } from './availability.js';
-import { sourceOf, watchService } from './catalog.js';
+import { markHolds, sourceOf, watchService } from './catalog.js';
 import { consumersCard } from './consumers.js';
 import { verdict } from './dig.js';
 import { h, show } from './dom.js';
@@ -69,6 +69,7 @@ export function service(name, chosen) {
       ({ rows, lookups } = await explain(instances, dnsName));
     }
     const { crashes, caveats, isUncertain, starting } = await fetchRemarks(name);
+    await markHolds(rows.flatMap(row => row.Checks), { name });
     const vanished = rows.length === 0 && (await fetchVanished(name));
     const losses = vanished ? [p([badge('critical', 'vanished'), ' ', prose(vanished.Output ?? '')])] : crashes;
     for (const row of rows.filter(it => starting.has(keyOf(it)))) {

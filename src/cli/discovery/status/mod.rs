@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::Args;
 use lictor_base::model::failover::{FailoverReport, FailoverRole};
 use lictor_base::model::report::overview::Overview;
-use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, ProblemKind, ServiceState};
+use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, ProblemKind};
 use serde::de::IgnoredAny;
 
 use crate::api::agent::AgentSelf;
@@ -214,11 +214,8 @@ fn print_service(
     let request = ApiRequest::get(ERROR_CONTEXT, "/v1/catalog/failover");
     let failovers: Vec<FailoverReport> =
         client.fetch_json(&request.with_param("name", Some(folded))).unwrap_or_default();
-    let roles = failovers.iter().flat_map(|it| &it.instances).map(|it| it.role);
-    service.holds = roles.filter(|it| *it == FailoverRole::Held).count();
-    if 0 < service.holds {
-        service.state = service.state.min(ServiceState::Warning);
-    }
+    let instances = failovers.iter().flat_map(|it| &it.instances);
+    instances.filter(|it| it.role == FailoverRole::Held).for_each(|it| service.add_hold(it));
     let result = if agent.notices().any(|(key, _)| key == DUPLICATE_CLUSTER_NOTICE) {
         // A duplicate cluster does not know the service's other instances.
         CheckResult::critical("cluster duplicate".to_owned())

@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::config::dns::FailOpenReport;
+use lictor_base::model::failover::ReportedInstance;
 use lictor_base::model::health::{Eligibility, HealthSeverity};
 use lictor_base::model::marker::AWAITING_AGENT_PREFIX;
 use lictor_base::model::report::caveat::{Caveat, CaveatKind, LostInstance, NodeDnsState};
@@ -298,6 +299,20 @@ impl StatusReport {
 }
 
 impl ServiceStatusReport {
+    /// Counts a hold. An agent's maintenance check takes the place of the hold's own check, so it
+    /// receives the hold's cause here.
+    pub(super) fn add_hold(&mut self, held: &ReportedInstance) {
+        (self.holds, self.state) = (self.holds + 1, self.state.min(ServiceState::Warning));
+        for check in self.instances.iter_mut().flat_map(|it| &mut it.checks) {
+            if check.cause == CheckCause::Maintenance
+                && check.node.eq_ignore_ascii_case(held.node.as_str())
+                && check.service_id == held.service_id.as_str()
+            {
+                check.cause = CheckCause::HeldInMaintenance;
+            }
+        }
+    }
+
     /// Returns whether an instance is starting, or a failover excludes one.
     pub(super) fn has_unplanned_exclusion(&self) -> bool {
         let mut causes = self.instances.iter().flat_map(|it| &it.checks).map(|it| it.cause);
