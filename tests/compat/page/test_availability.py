@@ -33,6 +33,14 @@ class Availability(PageTest):
         self.open("dc1/services?filter=db", "%")
         self.assertIn("outage for", self.browser.run("$('.plot').ariaLabel"))
 
+    def test_registration_with_a_pending_check_is_not_shown_as_an_outage(self):
+        agent = self.example()
+        with socket.create_server(("127.0.0.1", 0)) as silent:
+            check = {"HTTP": f"http://127.0.0.1:{silent.getsockname()[1]}/", "Interval": "1h", "Timeout": "1h"}
+            agent.put("agent/service/register", {"Name": "db", "Check": check})
+            self.open("dc1/services/db", "0 of 1 in DNS")
+            self.assertTrue(self.browser.run("$('.availability ol .badge').classList.contains('maintenance')"))
+
     def check_keyboard(self):
         self.browser.type("Week", ENTER)
         self.assertEqual(self.browser.run("location.search"), "?since=168h")

@@ -9,7 +9,7 @@ import { button, card, duration, emptyState, number, prose } from './parts.js';
 /**
  * @typedef {{ InDNS: number, Instances: number }} Counts
  * @typedef {Counts & { From: string, Seconds: number, State: string, Maintenance: number }} Period
- * @typedef {Counts & { Time: string, Kind: string, Subject: string, Cause: string }} HistoryEvent
+ * @typedef {Counts & { Time: string, Kind: string, Starting?: number, Subject: string, Cause: string }} HistoryEvent
  * @typedef {{ Service: string, Periods: Period[] }} Availability
  * @typedef {{ From: string, Until: string, Unanswered: string[], IsTruncated: boolean }} Coverage
  * @typedef {Coverage & { Services: Availability[], Events: HistoryEvent[] }} Report
@@ -210,9 +210,9 @@ function eventList({ Events, IsTruncated }, index, select) {
 }
 
 /** @param {HistoryEvent} event */
-function eventBadge({ Kind, InDNS, Instances, Cause }) {
+function eventBadge({ Kind, InDNS, Instances, Starting, Cause }) {
   if (['problem', 'resolved', 'dismissed'].includes(Kind)) return badge(Kind === 'problem' ? 'warning' : 'neutral', Kind);
-  const state = !InDNS ? 'down' : InDNS < Instances ? 'degraded' : 'passing';
+  const state = Starting === Instances ? 'starting' : !InDNS ? 'down' : InDNS < Instances ? 'degraded' : 'passing';
   return badge(Kind === 'left' && Cause.startsWith('maintenance') ? 'maintenance' : state, inDnsText(InDNS, Instances));
 }
 

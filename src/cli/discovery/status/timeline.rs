@@ -159,8 +159,11 @@ fn render_events(report: &TimelineReport, all: bool, has_counts: bool) -> Vec<St
 /// Returns sentences such as `web was down for 4m22s of 8h.`
 fn summarize(availability: &Availability, span: Duration) -> String {
     let Availability { service, down_seconds, unknown_seconds, periods, .. } = availability;
-    let [down, unknown, span] =
-        [*down_seconds, *unknown_seconds, span.as_secs_f64()].map(format_seconds);
+    let first = periods.first().filter(|it| it.state == AvailabilityState::Unknown);
+    let early = first.filter(|_| 1 < periods.len()).map_or(0.0, |it| it.seconds);
+    let [down, unknown, recorded, span] =
+        [*down_seconds, unknown_seconds - early, span.as_secs_f64() - early, span.as_secs_f64()]
+            .map(format_seconds);
     let known = periods.last().filter(|it| it.state != AvailabilityState::Unknown);
     let was_down = format!("{service} was down for {down} of {span}");
     let outage = match known.map(|it| (it.counts.in_dns, it.counts.instances)) {
@@ -169,11 +172,10 @@ fn summarize(availability: &Availability, span: Duration) -> String {
         Some((0, _)) => format!("{was_down}, and still is."),
         _ => format!("{was_down}."),
     };
-    if *unknown_seconds < 1.0 {
-        outage
-    } else {
-        format!("{outage} Its state is unknown for {unknown}.")
-    }
+    let start = (1.0 <= early).then(|| format!("Its history covers the last {recorded}."));
+    let gaps =
+        (1.0 <= unknown_seconds - early).then(|| format!("Its state is unknown for {unknown}."));
+    [Some(outage), start, gaps].into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
 /// Rounds to whole seconds, but not to zero, and omits trailing zero units.
@@ -209,6 +211,26 @@ mod tests {
         let services = serde_json::from_value(services).unwrap();
         let report = TimelineReport { services, ..TimelineReport::default() };
         assert_eq!(render_outages(&report, false)[0], "01-02 03:00:00  for 2m  web was down");
+    }
+
+    #[test]
+    fn time_before_the_first_result_is_not_a_gap() {
+        let periods = [("unknown", 3000), ("up", 500), ("unknown", 40), ("up", 60)].map(
+            |(state, seconds)| {
+                json!({
+                    "From": "", "Seconds": seconds, "State": state, "InDNS": 1, "Instances": 1,
+                    "Maintenance": 0,
+                })
+            },
+        );
+        let service = json!({
+            "Service": "web", "DownSeconds": 0, "MaintenanceSeconds": 0, "UnknownSeconds": 3040,
+            "Periods": periods,
+        });
+        assert_eq!(
+            summarize(&serde_json::from_value(service).unwrap(), Duration::from_secs(3600)),
+            "web has no recorded outage in 1h. Its history covers the last 10m. Its state is unknown for 40s."
+        );
     }
 
     #[test]

@@ -35,7 +35,8 @@ pub struct TimelineReport {
 pub struct Gap {
     pub from: String,
     pub seconds: f64,
-    /// Whether a server was running without a leader. Only the report on all services sets it.
+    /// Whether a server was running without a leader. A cluster without a running server has no
+    /// leader either, so this describes the whole gap. Only the report on all services sets it.
     pub is_leaderless: bool,
 }
 
