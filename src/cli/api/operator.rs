@@ -58,7 +58,7 @@ pub(crate) struct AutopilotServer {
 }
 
 /// The response of `/v1/operator/autopilot/health`.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct OperatorHealth {
     pub(crate) servers: Vec<OperatorServerHealth>,

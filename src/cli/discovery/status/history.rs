@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use lictor_base::model::report::history::{HistoryKind, HistoryLine};
-use lictor_base::model::time::{DurationError, GoDuration, parse_duration};
+use lictor_base::model::time::{DurationError, parse_duration};
 
 use crate::api::agent::AgentHistory;
-use crate::client::{AgentClient, ApiRequest};
-use crate::discovery::status::{ERROR_CONTEXT, Flags, timeline};
+use crate::client::AgentClient;
+use crate::discovery::status::{Flags, timeline};
 use crate::error::CliError;
 use crate::output::Output;
 use crate::output::table::{self, OutputFormat};
@@ -19,8 +19,7 @@ pub(super) fn run(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let request = ApiRequest::get(ERROR_CONTEXT, "/v1/agent/history")
-        .with_param("since", Some(GoDuration(span).to_string()));
+    let request = timeline::build_request("/v1/agent/history", span);
     if flags.format == OutputFormat::Json {
         return output.print_json(&client.fetch_json(&request)?);
     }
@@ -49,6 +48,7 @@ fn render_history(history: &AgentHistory, all: bool) -> String {
     lines.sort_by_key(|(number, line)| {
         (!is_failure(line), is_routine(line), is_node_start(line), *number)
     });
+    let format_minute = |time: &str| timeline::shorten_time(time, 5..16);
     let row = |line: &HistoryLine| {
         let (first, last) = (format_minute(&line.first), format_minute(&line.last));
         let end = if first.get(..5) == last.get(..5) { last.get(6..) } else { Some(&*last) };
@@ -95,11 +95,6 @@ fn is_failure(line: &HistoryLine) -> bool {
         HistoryKind::Node => line.text.rsplit(": ").next().is_some_and(|it| it.contains("failed")),
         HistoryKind::Service => false,
     }
-}
-
-/// Shortens a timestamp such as `2026-11-23T16:12:50Z` to `11-23 16:12`.
-fn format_minute(timestamp: &str) -> String {
-    timestamp.get(5..16).unwrap_or(timestamp).replace('T', " ")
 }
 
 /// Maximum number of history lines printed without `-all`. If there are more, those about flapping

@@ -15,11 +15,10 @@ use serde::de::IgnoredAny;
 
 use crate::api::agent::AgentSelf;
 use crate::arguments::too_many_args_error;
-use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::client::{AgentClient, ClientFlags};
 use crate::discovery::consumers;
 use crate::discovery::status::fetch::{
-    FAIL_OPEN_PATH, fetch_details, fetch_if_available, fetch_json_or_default, fetch_other_problems,
-    fetch_summary,
+    FAIL_OPEN_PATH, fetch_details, fetch_if_available, fetch_other_problems, fetch_summary, get,
 };
 use crate::discovery::status::problems::CheckResult;
 use crate::discovery::status::report::{StatusData, StatusReport};
@@ -111,7 +110,7 @@ fn open_client(flags: &Flags, output: &mut Output) -> Result<AgentClient, CliErr
 /// Prints the status of the cluster or of one service.
 fn print_status(flags: &Flags, output: &mut Output) -> Result<CheckResult, CliError> {
     let client = open_client(flags, output)?;
-    let agent: AgentSelf = client.block_on(fetch_if_available(&client, "/v1/agent/self"))?;
+    let agent: AgentSelf = fetch_if_available(&client, "/v1/agent/self")?;
     let result = match flags.operands.first() {
         Some(name) => print_service(&client, &agent, name, flags, output),
         None => print_cluster(&client, &agent, flags, output),
@@ -131,7 +130,7 @@ fn print_cluster(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<CheckResult, CliError> {
-    let (mut summary, details) = client.block_on(fetch_cluster(client, agent, flags))?;
+    let (mut summary, details) = fetch_cluster(client, agent, flags)?;
     let mut notices = summary.notices.clone();
     notices::add_notices(&mut summary, agent);
     client.warn_if_acl_filtered(output);
@@ -164,21 +163,20 @@ fn print_cluster(
 }
 
 /// Returns the summary, and the details if the output lists them or the summary depends on them.
-async fn fetch_cluster(
+fn fetch_cluster(
     client: &AgentClient,
     agent: &AgentSelf,
     flags: &Flags,
 ) -> Result<(Overview, Option<StatusReport>), CliError> {
     let lists_all = flags.all || flags.format == OutputFormat::Json;
-    let summary =
-        fetch_summary(client, if lists_all { usize::MAX } else { PROBLEMS_PER_KIND }).await?;
+    let summary = fetch_summary(client, if lists_all { usize::MAX } else { PROBLEMS_PER_KIND })?;
     let (summary, details) = match summary {
         Some(summary) if !lists_all => (summary, None),
         _ => {
-            let mut data = fetch_details(client, agent, None).await?;
+            let mut data = fetch_details(client, agent, None)?;
             if summary.is_none() {
                 data.other_problems =
-                    fetch_other_problems(client, flags.client.datacenter.as_deref()).await;
+                    fetch_other_problems(client, flags.client.datacenter.as_deref());
             }
             let mut report = build_report(data, flags);
             report.summary.unchecked.push(UNCHECKED_AGENTS.to_owned());
@@ -187,7 +185,7 @@ async fn fetch_cluster(
     };
     let failing_open = match &details {
         Some(report) => report.failing_open.clone(),
-        None => fetch_if_available(client, FAIL_OPEN_PATH).await?,
+        None => fetch_if_available(client, FAIL_OPEN_PATH)?,
     };
     Ok((Overview { failing_open, ..summary }, details))
 }
@@ -199,21 +197,18 @@ fn print_service(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<CheckResult, CliError> {
-    let mut report =
-        build_report(client.block_on(fetch_details(client, agent, Some(name)))?, flags);
+    let mut report = build_report(fetch_details(client, agent, Some(name))?, flags);
     client.warn_if_acl_filtered(output);
     let folded = name.to_lowercase();
     let Some(service) = report.services.iter_mut().find(|it| it.service.to_lowercase() == folded)
     else {
-        let request = ApiRequest::get(ERROR_CONTEXT, "/v1/catalog/services");
-        let services: BTreeMap<String, Option<IgnoredAny>> =
-            client.block_on(fetch_json_or_default(client, &request))?;
+        let services: BTreeMap<String, IgnoredAny> =
+            fetch_if_available(client, "/v1/catalog/services")?;
         return Err(unknown_service_error(name, services.keys().map(String::as_str)));
     };
     // A held instance need not be registered. Consul and older servers lack this route.
-    let request = ApiRequest::get(ERROR_CONTEXT, "/v1/catalog/failover");
-    let failovers: Vec<FailoverReport> =
-        client.fetch_json(&request.with_param("name", Some(folded))).unwrap_or_default();
+    let request = get("/v1/catalog/failover").with_param("name", Some(folded));
+    let failovers: Vec<FailoverReport> = client.fetch_json(&request).unwrap_or_default();
     let instances = failovers.iter().flat_map(|it| &it.instances);
     instances.filter(|it| it.role == FailoverRole::Held).for_each(|it| service.add_hold(it));
     let result = if agent.notices().any(|(key, _)| key == DUPLICATE_CLUSTER_NOTICE) {

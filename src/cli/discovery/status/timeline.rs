@@ -1,5 +1,6 @@
 //! Implements `lictor status -since PERIOD SERVICE` and `lictor status -dismiss SERVICE`.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use lictor_base::model::report::timeline::{
@@ -21,7 +22,7 @@ pub(super) fn print_service_history(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let request = build_request(span).with_param("service", Some(name.to_owned()));
+    let request = build_request(PATH, span).with_param("service", Some(name.to_owned()));
     if flags.format == OutputFormat::Json {
         return output.print_json(&client.fetch_json(&request)?);
     }
@@ -46,7 +47,7 @@ pub(super) fn print_outages(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let report: TimelineReport = client.fetch_json(&build_request(span)).unwrap_or_default();
+    let report: TimelineReport = client.fetch_json(&build_request(PATH, span)).unwrap_or_default();
     if report.events.is_empty() && render_outages(&report, false).is_empty() {
         return Ok(());
     }
@@ -89,11 +90,7 @@ fn render_outages(report: &TimelineReport, all: bool) -> Vec<String> {
     }));
     let omitted = if all { 0 } else { outages.len().saturating_sub(OUTAGES_MAX) };
     let rows = outages.into_iter().skip(omitted).map(|(_, from, seconds, text)| {
-        vec![
-            from.get(5..19).unwrap_or(from).replace('T', " "),
-            format!("for {}", format_seconds(seconds)),
-            text,
-        ]
+        vec![shorten_time(from, 5..19), format!("for {}", format_seconds(seconds)), text]
     });
     let mut rows: Vec<_> = rows.collect();
     rows.sort();
@@ -132,9 +129,8 @@ pub(super) fn note_unanswered_servers(servers: &[String], output: &mut Output) {
     }
 }
 
-fn build_request(span: Duration) -> ApiRequest<'static> {
-    ApiRequest::get(ERROR_CONTEXT, "/v1/catalog/history")
-        .with_param("since", Some(GoDuration(span).to_string()))
+pub(super) fn build_request(path: &str, span: Duration) -> ApiRequest<'_> {
+    ApiRequest::get(ERROR_CONTEXT, path).with_param("since", Some(GoDuration(span).to_string()))
 }
 
 fn render_events(report: &TimelineReport, all: bool, has_counts: bool) -> Vec<String> {
@@ -142,8 +138,7 @@ fn render_events(report: &TimelineReport, all: bool, has_counts: bool) -> Vec<St
     let events = report.events.iter().skip(omitted);
     let is_today = events.clone().all(|it| it.time.get(..10) == report.until.get(..10));
     let row = |ReportedEvent { time, subject, counts, cause, .. }: &ReportedEvent| {
-        let time =
-            time.get(if is_today { 11..19 } else { 5..19 }).unwrap_or(time).replace('T', " ");
+        let time = shorten_time(time, if is_today { 11..19 } else { 5..19 });
         let counts = has_counts.then(|| format!("{} of {}", counts.in_dns, counts.instances));
         [time, subject.clone()].into_iter().chain(counts).chain([cause.clone()]).collect()
     };
@@ -161,9 +156,8 @@ fn summarize(availability: &Availability, span: Duration) -> String {
     let Availability { service, down_seconds, unknown_seconds, periods, .. } = availability;
     let first = periods.first().filter(|it| it.state == AvailabilityState::Unknown);
     let early = first.filter(|_| 1 < periods.len()).map_or(0.0, |it| it.seconds);
-    let [down, unknown, recorded, span] =
-        [*down_seconds, unknown_seconds - early, span.as_secs_f64() - early, span.as_secs_f64()]
-            .map(format_seconds);
+    let (gaps, span) = (unknown_seconds - early, span.as_secs_f64());
+    let [down, recorded, span] = [*down_seconds, span - early, span].map(format_seconds);
     let known = periods.last().filter(|it| it.state != AvailabilityState::Unknown);
     let was_down = format!("{service} was down for {down} of {span}");
     let outage = match known.map(|it| (it.counts.in_dns, it.counts.instances)) {
@@ -173,9 +167,13 @@ fn summarize(availability: &Availability, span: Duration) -> String {
         _ => format!("{was_down}."),
     };
     let start = (1.0 <= early).then(|| format!("Its history covers the last {recorded}."));
-    let gaps =
-        (1.0 <= unknown_seconds - early).then(|| format!("Its state is unknown for {unknown}."));
+    let gaps = (1.0 <= gaps).then(|| format!("Its state is unknown for {}.", format_seconds(gaps)));
     [Some(outage), start, gaps].into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+/// Returns a part of a timestamp such as `2026-11-23T16:12:50Z`; `5..16` selects `11-23 16:12`.
+pub(super) fn shorten_time(timestamp: &str, part: Range<usize>) -> String {
+    timestamp.get(part).unwrap_or(timestamp).replace('T', " ")
 }
 
 /// Rounds to whole seconds, but not to zero, and omits trailing zero units.
@@ -184,6 +182,8 @@ fn format_seconds(seconds: f64) -> String {
     let text = GoDuration(duration).to_string().replace("m0s", "m");
     text.strip_suffix("h0m").map_or_else(|| text.clone(), |hours| format!("{hours}h"))
 }
+
+const PATH: &str = "/v1/catalog/history";
 
 const OUTAGES_MAX: usize = 10;
 
