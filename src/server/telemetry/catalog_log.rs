@@ -159,7 +159,7 @@ fn log_row(node: &str, change: RowChange<'_>) {
         RowChange::Check(old, Some(new)) => {
             CheckStatusChange::from_remote(new, old.map(|it| it.status)).log();
         }
-        RowChange::Service(None, None) | RowChange::Check(_, None) => {}
+        RowChange::Service(None, None) | RowChange::Check(_, None) | RowChange::Exclusion(..) => {}
     }
 }
 

@@ -123,10 +123,9 @@ impl StateMachine {
                 self.state
                     .position
                     .raise_revision_offset(revision, self.state.catalog.table_revisions().applied);
-                let has_rows = changes
-                    .topics
-                    .iter()
-                    .any(|it| matches!(it, Topic::Node(_) | Topic::Service(_)));
+                let has_rows = changes.topics.iter().any(|it| {
+                    matches!(it, Topic::Node(_) | Topic::Service(_) | Topic::Maintenance)
+                });
                 if has_rows || changes.is_full_reset || !changes.invalidated_sessions.is_empty() {
                     let version = CatalogVersion::after_command(&self.state.catalog, &changes, by);
                     self.publisher.queue_version(version);

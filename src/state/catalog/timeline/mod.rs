@@ -22,6 +22,7 @@ use lictor_base::model::report::timeline::{
 use self::cause::{describe_change, find_cause};
 pub use self::rows::RowChange;
 use crate::catalog::diff::diff_rows;
+use crate::catalog::failover::FailoverRecords;
 use crate::catalog::reply::{Changes, InvalidatedSession, Topic};
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
 
@@ -38,6 +39,7 @@ pub struct CatalogVersion {
     pub has_removed_node: bool,
     nodes: OrdMap<NodeName, Arc<NodeEntry>>,
     services: OrdMap<ServiceName, Arc<ServiceEntry>>,
+    failovers: FailoverRecords,
     touched_nodes: Vec<NodeName>,
     touched_services: Vec<ServiceName>,
     pub lost_locks: Vec<InvalidatedSession>,
@@ -71,6 +73,7 @@ impl CatalogVersion {
             has_removed_node: tables.node_extinction == tables.applied,
             nodes: catalog.nodes.clone(),
             services: catalog.services.clone(),
+            failovers: catalog.failovers.clone(),
             ..Self::default()
         }
     }

@@ -1,5 +1,7 @@
 //! Lists the rows that differ between two versions, for the log and the recent changes.
 
+use std::sync::Arc;
+
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::{
     CONTAINER_CHECK_PREFIX, Check, maintenance_check_ids, maintenance_reason, redacted_first_line,
@@ -19,6 +21,8 @@ pub enum RowChange<'a> {
     Node(Option<&'a Node>, Option<&'a Node>),
     Service(Option<&'a Service>, Option<&'a Service>),
     Check(Option<&'a Check>, Option<&'a Check>),
+    /// A maintenance or a failover begins or ends, as the string says. Both use the same check.
+    Exclusion(&'a Check, &'static str),
 }
 
 impl CatalogVersion {
@@ -26,14 +30,14 @@ impl CatalogVersion {
     /// Raft log change no row in this sense.
     pub fn visit_changes_since(
         &self,
-        before: &Self,
+        previous: &Self,
         mut visit: impl FnMut(&NodeEntry, RowChange<'_>),
     ) {
-        if self.is_replayed || before.restored != self.restored {
+        if self.is_replayed || previous.restored != self.restored {
             return;
         }
         let touched = self.is_successor.then_some(&*self.touched_nodes);
-        for (_, old, new) in diff_rows(&before.nodes, &self.nodes, touched) {
+        for (_, old, new) in diff_rows(&previous.nodes, &self.nodes, touched) {
             let Some(node) = new.or(old) else { continue };
             let [before, after] = [old, new].map(|entry| entry.map(|it| &*it.node));
             if before.map(|it| &it.address) != after.map(|it| &it.address) {
@@ -50,9 +54,51 @@ impl CatalogVersion {
                 let owner = check.or(old).and_then(|it| it.service.as_ref());
                 if owner.map_or(new.is_some(), |it| after.0.contains_key(&it.id)) {
                     visit(node, RowChange::Check(old, check));
+                    self.visit_exclusion(previous, [old, check], |it| visit(node, it));
                 }
             }
         }
+        // A hold does not change the check while that shows the agent's maintenance.
+        for (name, ..) in diff_rows(&previous.failovers, &self.failovers, None) {
+            for instance in self.services.get(name).iter().flat_map(|it| it.instances.values()) {
+                let Some(node) = self.nodes.get(&instance.node.name) else { continue };
+                let is_unchanged = |it: &&Arc<Check>| it.modify_revision <= previous.at.revision;
+                for check in instance.checks().filter(is_unchanged) {
+                    self.visit_exclusion(previous, [Some(check); 2], |it| visit(node, it));
+                }
+            }
+        }
+    }
+
+    fn visit_exclusion(
+        &self,
+        previous: &Self,
+        [old, new]: [Option<&Check>; 2],
+        visit: impl FnOnce(RowChange<'_>),
+    ) {
+        let Some(check) = new.or(old).filter(|it| it.is_maintenance()) else { return };
+        let state = match (previous.exclusion(old), self.exclusion(new)) {
+            ((false, _), (true, _)) => "in maintenance",
+            ((true, _), (false, _)) => "back from maintenance",
+            ((_, before), (_, after)) if before != after => after.unwrap_or("released"),
+            _ => return,
+        };
+        visit(RowChange::Exclusion(check, state));
+    }
+
+    /// Returns whether a maintenance check shows a maintenance, and the label of any failover.
+    fn exclusion(&self, check: Option<&Check>) -> (bool, Option<&'static str>) {
+        let hold = check.and_then(|check| {
+            let key = (check.node.clone(), check.service.as_ref()?.id.clone());
+            let service = self.nodes.get(&key.0)?.services.get(&key.1)?;
+            self.failovers.get(&service.name)?.held_since(&key, service)
+        });
+        let cause = check.map(Check::cause).unwrap_or_default();
+        let failover = hold.map_or(cause, |_| CheckCause::Held);
+        (
+            matches!(cause, CheckCause::Maintenance | CheckCause::HeldInMaintenance),
+            (failover.is_hold() || failover.is_failover()).then(|| failover.label()),
+        )
     }
 
     /// Returns the entry among the recent changes, if the change has one.
@@ -68,31 +114,26 @@ impl CatalogVersion {
             RowChange::Check(Some(old), Some(new)) if old.status != new.status => {
                 (new.status.as_str(), &*new.output)
             }
-            RowChange::Check(old, new) => {
-                let check = new.or(old).filter(|it| it.is_maintenance())?;
-                (
-                    describe_exclusion(old, new)?,
-                    maintenance_reason(&check.notes).unwrap_or_default(),
-                )
+            RowChange::Check(..) => return None,
+            RowChange::Exclusion(check, state) => {
+                (state, maintenance_reason(&check.notes).unwrap_or_default())
             }
         };
         let mut entry = HistoryEntry::for_node(&node.node.name, state);
         (entry.revision, entry.time) = (self.at.revision, self.at.time);
         (entry.output, entry.by) = (redacted_first_line(output), self.by.clone());
         let instance = match change {
-            RowChange::Node(..) => None,
             RowChange::Service(old, new) => new.or(old).map(|it| (&it.id, &it.name)),
-            RowChange::Check(old, new) => {
-                new.or(old)?.service.as_ref().map(|it| (&it.id, &it.name))
+            RowChange::Check(_, Some(check)) | RowChange::Exclusion(check, _) => {
+                check.service.as_ref().map(|it| (&it.id, &it.name))
             }
+            _ => None,
         };
         if let Some((id, name)) = instance {
             (entry.kind, entry.id) = (HistoryKind::Service, id.to_string());
             entry.service = Some(name.clone());
         }
-        if let RowChange::Check(Some(old), Some(check)) = change
-            && old.status != check.status
-        {
+        if let RowChange::Check(_, Some(check)) = change {
             let (id, find) = (instance.map(|it| it.0), |id: String| node.checks.get(id.as_str()));
             (entry.kind, entry.id) = (HistoryKind::Check, check.id.to_string());
             entry.is_in_maintenance = maintenance_check_ids(id).any(|id| find(id).is_some());
@@ -104,20 +145,5 @@ impl CatalogVersion {
             }
         }
         Some(entry)
-    }
-}
-
-/// Names the change of a maintenance check, which shows a maintenance, a failover or both.
-fn describe_exclusion(old: Option<&Check>, new: Option<&Check>) -> Option<&'static str> {
-    let [before, after] = [old, new].map(|it| it.map(Check::cause).unwrap_or_default());
-    let is_maintenance = |it| matches!(it, CheckCause::Maintenance | CheckCause::HeldInMaintenance);
-    let is_failover = |it: CheckCause| it.is_failover() || it.is_hold();
-    match (is_maintenance(before), is_maintenance(after)) {
-        (false, true) => Some("in maintenance"),
-        (true, false) => Some("back from maintenance"),
-        // An agent's maintenance hides a failover, and does not end it.
-        (true, true) if old?.name != new?.name => None,
-        _ if is_failover(after) => (before != after).then(|| after.label()),
-        _ => is_failover(before).then_some("released"),
     }
 }
