@@ -38,7 +38,7 @@ use crate::host::{Host, ProcessResources};
 use crate::http::HttpListener;
 use crate::process::banner::Banner;
 use crate::process::open_files::OpenFileBudget;
-use crate::running::AgentSignals;
+use crate::running::{AgentSignals, StopSignal};
 use crate::sim::SimHost;
 pub(crate) use crate::sim::SimListener;
 use crate::sockets::ServerSockets;
@@ -62,12 +62,11 @@ pub(crate) struct FixtureOptions {
 /// Runs an agent until it exits.
 pub(crate) async fn run(options: FixtureOptions) -> Result<ExitCode, ServerError> {
     let parent = options.interrupt.clone();
-    let interrupt = stream::once(parent.clone().cancelled_owned());
-    let terminate = stream::once(options.terminate.clone().cancelled_owned())
-        .filter(move |()| std::future::ready(!parent.is_cancelled()));
+    let stop = stream::once(options.terminate.clone().cancelled_owned()).map(move |()| {
+        if parent.is_cancelled() { StopSignal::Interrupt } else { StopSignal::Terminate }
+    });
     let signals = AgentSignals {
-        interrupt: interrupt.chain(stream::pending()).boxed(),
-        terminate: terminate.chain(stream::pending()).boxed(),
+        stop: stop.chain(stream::pending()).boxed(),
         hangup: stream::pending().boxed(),
     };
     let (http, connections) = mpsc::unbounded_channel();

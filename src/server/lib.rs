@@ -84,6 +84,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use futures_util::StreamExt as _;
 use lictor_agent::AgentError;
 use lictor_base::platform::process::{limit_workers, worker_count};
 use lictor_base::tls::TlsError;
@@ -161,7 +162,7 @@ async fn run_agent(
         // A stop signal aborts startup, which can be slow if the Raft log is long. Aborting is
         // safe, because the data on disk must survive a kill at any moment anyway.
         biased;
-        () = signals.wait_for_stop_signal() => return Ok(ExitCode::FAILURE),
+        _ = signals.stop.next() => return Ok(ExitCode::FAILURE),
         running = Box::pin(starting) => running?,
     };
     Ok(Box::pin(running.run_until_stopped(signals, config_watcher)).await)

@@ -162,6 +162,20 @@ fn failed_reload_changes_nothing_and_logs_location() {
 }
 
 #[test]
+fn stop_signal_during_a_reload_still_leaves() {
+    let dir = tempfile::tempdir().unwrap();
+    let args = ["-hcl", "leave_on_terminate = true", "-config-dir"];
+    let agent = TestAgent::dev().args(args).args([dir.path()]).start();
+    let services = (0..2_000).map(|number| format!("services {{ name = \"s{number}\" }}\n"));
+    write_file(dir.path(), "a.hcl", &services.collect::<Vec<_>>().concat());
+    agent.signal(Signal::SIGHUP);
+    agent.wait_for_line("hangup");
+    agent.signal(Signal::SIGTERM);
+    let line = agent.wait_for_line("stopping");
+    assert!(line.contains("leaves=true"), "{line}");
+}
+
+#[test]
 fn failed_api_reload_changes_nothing_and_returns_cause() {
     let dir = tempfile::tempdir().unwrap();
     write_file(dir.path(), "a.json", r#"{"service":{"name":"a","port":1}}"#);

@@ -82,21 +82,11 @@ pub(crate) struct ShutdownTokens {
 
 /// The Unix signals that the agent handles.
 pub(crate) struct AgentSignals {
-    pub(crate) interrupt: BoxStream<'static, ()>,
-    pub(crate) terminate: BoxStream<'static, ()>,
+    pub(crate) stop: BoxStream<'static, StopSignal>,
     pub(crate) hangup: BoxStream<'static, ()>,
 }
 
 impl AgentSignals {
-    /// Waits for SIGINT or SIGTERM.
-    pub(crate) async fn wait_for_stop_signal(&mut self) {
-        tokio::select! {
-            biased;
-            _ = self.interrupt.next() => {}
-            _ = self.terminate.next() => {}
-        }
-    }
-
     /// Installs the signal handlers.
     pub(crate) fn install() -> std::io::Result<Self> {
         // By default, SIGXFSZ kills the process when a file exceeds `RLIMIT_FSIZE`. With a handler,
@@ -106,12 +96,16 @@ impl AgentSignals {
         let listen = |kind| {
             signal(kind).map(|mut it| stream::poll_fn(move |context| it.poll_recv(context)).boxed())
         };
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-            hangup: listen(SignalKind::hangup())?,
-        })
+        let interrupt = listen(SignalKind::interrupt())?.map(|()| StopSignal::Interrupt);
+        let terminate = listen(SignalKind::terminate())?.map(|()| StopSignal::Terminate);
+        let stop = stream::select(interrupt, terminate).boxed();
+        Ok(Self { stop, hangup: listen(SignalKind::hangup())? })
     }
+}
+
+pub(crate) enum StopSignal {
+    Interrupt,
+    Terminate,
 }
 
 /// An event that wakes the main loop.
@@ -172,7 +166,7 @@ impl RunningAgent {
                     let result = tokio::select! {
                         // A stop signal does not wait for a slow reload.
                         biased;
-                        () = signals.wait_for_stop_signal() => break (false, None),
+                        Some(signal) = signals.stop.next() => break (self.leaves_on(&signal), None),
                         result = self.reload_catching_panics(report) => result,
                     };
                     notify::send_reloaded(&result);
@@ -188,8 +182,15 @@ impl RunningAgent {
         tokio::select! {
             // A second signal aborts the graceful shutdown at any stage.
             biased;
-            () = signals.wait_for_stop_signal() => ExitCode::FAILURE,
+            _ = signals.stop.next() => ExitCode::FAILURE,
             () = self.shutdown_gracefully(is_leave, left) => ExitCode::SUCCESS,
+        }
+    }
+
+    fn leaves_on(&self, signal: &StopSignal) -> bool {
+        match signal {
+            StopSignal::Interrupt => !self.config.skip_leave_on_interrupt,
+            StopSignal::Terminate => self.config.leave_on_terminate,
         }
     }
 
@@ -201,11 +202,8 @@ impl RunningAgent {
         tokio::select! {
             // Priority order: shutdown, reloads, API requests, then signatures.
             biased;
-            _ = signals.interrupt.next() => {
-                MainLoopEvent::Stop { is_leave: !self.config.skip_leave_on_interrupt, left: None }
-            }
-            _ = signals.terminate.next() => {
-                MainLoopEvent::Stop { is_leave: self.config.leave_on_terminate, left: None }
+            Some(signal) = signals.stop.next() => {
+                MainLoopEvent::Stop { is_leave: self.leaves_on(&signal), left: None }
             }
             reason = self.backend.wait_for_fatal_raft_error() => MainLoopEvent::RaftFailed(reason),
             _ = signals.hangup.next() => {
