@@ -7,7 +7,7 @@ import { describeConsumers, listNames } from './consumers.js';
 import { h, show } from './dom.js';
 import { button, commandLine, copyable, form, p, toast } from './parts.js';
 
-/** @import { Check, Instance, Target } from './catalog.js' */
+/** @import { Check, Instance, Maintenance, Target } from './catalog.js' */
 
 /**
  * Opens a confirmation dialog. If `run` fails, the dialog stays open and shows the error.
@@ -237,13 +237,15 @@ async function endMaintenance(target, caption) {
   const records = await fetchMaintenance(target);
   // Only "Release hold" may end a hold.
   const all = records.filter(it => it.Kind !== 'failover');
-  const own = all.filter(it => !it.Node === !target.node && !it.ServiceID === !target.service);
-  const stored = own.some(it => it.Kind !== 'agent');
-  const ofService = own.length === 0 && all.find(it => !it.Node);
+  /** @param {Maintenance} it */
+  const isOwn = it => !it.Node === !target.node && !it.ServiceID === !target.service;
+  /** @param {Maintenance} it */
+  const isStored = it => isOwn(it) && it.Kind === 'cluster';
+  const ofService = !all.some(isOwn) && all.find(it => !it.Node);
   if (ofService) return showCommand('The whole service is in maintenance', 'any node', ofService.Command);
   const line = commandLine('maint', '-disable', target.service && `-service=${target.service}`);
   const showAlternative = () => showCommand(caption, `node ${target.node}`, line);
-  if (!stored && !(await isOnThisAgent(target))) return showAlternative();
+  if (!all.some(isStored) && !(await isOnThisAgent(target))) return showAlternative();
   confirmAction({
     question: `${caption}?`,
     effect: [
@@ -254,7 +256,11 @@ async function endMaintenance(target, caption) {
     label: 'Yes, end',
     kind: 'primary',
     async run() {
-      if (stored) await fetchJson('catalog/maintenance', target, { method: 'DELETE' });
+      if (all.some(isStored)) {
+        // The request would release the hold if the maintenance has ended since the dialog opened.
+        if ((await fetchJson('catalog/maintenance', target)).some(isStored))
+          await fetchJson('catalog/maintenance', target, { method: 'DELETE' });
+      }
       // Behind a load balancer, another agent may be responding by now.
       else if (await isOnThisAgent(target)) await put(agentPath(target), { enable: false });
       else return showAlternative();
