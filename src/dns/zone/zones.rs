@@ -47,14 +47,6 @@ impl ZoneSet {
         }
     }
 
-    /// Returns the zone whose apex is the longest suffix of `name`. Only the zones in this set are
-    /// considered, so the caller must check whether a catalog domain such as `consul` matches more
-    /// closely.
-    #[must_use]
-    pub fn find_enclosing_zone(&self, name: &Name) -> Option<&StaticZone> {
-        self.find_enclosing_zone_up_to_depth(name, name.iter().len())
-    }
-
     /// Iterates over the zones in insertion order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<StaticZone>> {
         self.zones.iter()

@@ -128,8 +128,10 @@ pub struct InstanceReport {
     /// ID of the check that makes the instance critical, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
-    #[serde(flatten, with = "verdict_fields")]
     pub verdict: InstanceVerdict,
+    /// Whether the verdict is `Included`. Older agents omit this field.
+    #[serde(default)]
+    pub included: bool,
     /// Human-readable description of the rule that included or excluded the instance, with the
     /// values that it was applied to.
     pub reason: String,
@@ -251,34 +253,4 @@ pub struct MessageReport {
     pub additionals: usize,
     /// Describes which parts of the answer were omitted from the response, and why.
     pub left_out: Vec<String>,
-}
-
-/// Serializes an `InstanceVerdict` as two JSON fields: `verdict`, and the boolean `included`, which
-/// is true if the instance is in the DNS response.
-mod verdict_fields {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    use super::InstanceVerdict;
-
-    #[derive(Serialize, Deserialize)]
-    struct Fields {
-        verdict: InstanceVerdict,
-        /// Whether the instance is in the DNS response. Older agents omit this field.
-        #[serde(default)]
-        included: bool,
-    }
-
-    #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-    pub(in crate::model) fn serialize<S: Serializer>(
-        &verdict: &InstanceVerdict,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        Fields { verdict, included: verdict == InstanceVerdict::Included }.serialize(serializer)
-    }
-
-    pub(in crate::model) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<InstanceVerdict, D::Error> {
-        Ok(Fields::deserialize(deserializer)?.verdict)
-    }
 }

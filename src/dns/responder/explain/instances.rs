@@ -263,6 +263,7 @@ pub(super) fn explain_instances_with_filter(
                 .filter(|_| verdict == InstanceVerdict::Critical)
                 .map(|check| check.id.to_string()),
             verdict,
+            included: false,
             reason,
         };
         InstanceReportDraft { report, records }

@@ -114,7 +114,7 @@ impl NameTrace {
                 return;
             }
             if draft.records.iter().any(|record| sent.contains(record)) {
-                draft.report.verdict = InstanceVerdict::Included;
+                (draft.report.verdict, draft.report.included) = (InstanceVerdict::Included, true);
             } else if hosts.iter().any(|it| {
                 it.addresses.is_empty()
                     && draft.records.contains(&super::rdata_comparison_key(&it.cname))

@@ -465,11 +465,6 @@ fn longest_matching_apex_wins() {
         (".", "none"),
     ] {
         assert_eq!(within(qname, usize::MAX), expected, "{qname}");
-        assert_eq!(
-            zones.find_enclosing_zone(&name(qname)).is_none(),
-            expected == "none",
-            "{qname}"
-        );
     }
     assert_eq!(within("a.test", 1), "test.");
     assert_eq!(within("test", 0), "none");
@@ -482,10 +477,13 @@ fn longest_matching_apex_wins() {
     assert!(!ZoneSet::default().has_apex_at_or_below(&name(".")));
     assert!(
         ZoneSet::default().is_empty()
-            && ZoneSet::default().find_enclosing_zone(&name("a")).is_none()
+            && ZoneSet::default().find_enclosing_zone_up_to_depth(&name("a"), 1).is_none()
     );
     assert_eq!(
-        ZoneSet::new([zone_at(".")]).find_enclosing_zone(&name("a.b")).unwrap().apex(),
+        ZoneSet::new([zone_at(".")])
+            .find_enclosing_zone_up_to_depth(&name("a.b"), 2)
+            .unwrap()
+            .apex(),
         &name(".")
     );
 }

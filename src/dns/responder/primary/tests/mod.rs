@@ -117,7 +117,10 @@ impl TestPrimary {
     fn format_served_records(&mut self) -> String {
         self.served.sync_with_catalog(&View::new(self.catalog.clone()), &self.config);
         fixture::format_zone(
-            self.served.zones().find_enclosing_zone(&parse_zone_name("z").unwrap()).unwrap(),
+            self.served
+                .zones()
+                .find_enclosing_zone_up_to_depth(&parse_zone_name("z").unwrap(), 1)
+                .unwrap(),
         )
     }
 }
