@@ -83,6 +83,24 @@ export async function watch(path, params, render) {
   }
 }
 
+/**
+ * Returns a function that requests a run of `load`. Runs wait while the tab is hidden, and never overlap, because an
+ * unreachable server delays each of them.
+ * @param {() => Promise<unknown>} load
+ */
+export function serially(load) {
+  let [isLoading, isDue] = [false, false];
+  async function request() {
+    isDue = true;
+    while (isDue && !isLoading && !document.hidden) {
+      [isLoading, isDue] = [true, false];
+      await load().finally(() => (isLoading = false));
+    }
+  }
+  document.addEventListener('visibilitychange', () => isDue && request());
+  return request;
+}
+
 async function inspectHeaders(headers) {
   // The header is sent only to callers with a token.
   const isFiltered = token() ? headers.has('X-Consul-Results-Filtered-By-ACLs') : agent.acl;

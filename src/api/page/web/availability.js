@@ -1,7 +1,7 @@
 // Draws how many instances of a service were in DNS over time, from `catalog/history`.
 
 import { query, setQueryParam } from './address.js';
-import { tryFetchJson } from './api.js';
+import { serially, tryFetchJson } from './api.js';
 import { h, show } from './dom.js';
 import { badge, inDnsText } from './health.js';
 import { button, card, duration, emptyState, number, prose } from './parts.js';
@@ -88,20 +88,9 @@ export function availabilityCard(parent, service) {
  * @returns {(delayMs: number) => void}
  */
 function pollHistory(params, render) {
-  let [isLoading, isDue] = [false, false];
-  async function load() {
-    isDue = true;
-    // Requests never overlap, because an unreachable server delays each of them.
-    while (isDue && !isLoading && !document.hidden) {
-      [isLoading, isDue] = [true, false];
-      const result = await tryFetchJson('catalog/history', params);
-      isLoading = false;
-      render(result);
-    }
-  }
+  const load = serially(async () => render(await tryFetchJson('catalog/history', params)));
   load();
   setInterval(load, POLL_MS);
-  document.addEventListener('visibilitychange', () => isDue && load());
   return delayMs => setTimeout(load, delayMs);
 }
 

@@ -1,7 +1,7 @@
 // Loads the change history from `agent/history`, and renders it as a timeline.
 
 import { isRemote } from './address.js';
-import { pause, tryFetchJson } from './api.js';
+import { pause, serially, tryFetchJson } from './api.js';
 import { h } from './dom.js';
 import { badge } from './health.js';
 import { clockTime, count, emptyState, link } from './parts.js';
@@ -22,23 +22,18 @@ import { clockTime, count, emptyState, link } from './parts.js';
  * Returns a function to call after each response of the page's blocking query. It loads the history in the background,
  * because that involves all servers, and some may be unreachable. `render` is not called if there is no history.
  * @param {(history: History) => void} render
- * @returns {(meta: { isChanged: boolean }) => Promise<void>}
+ * @returns {(meta: { isChanged: boolean }) => void}
  */
 export function historyLoader(render) {
-  let pending = 0;
-  let isLoading = false;
-  return async ({ isChanged }) => {
+  const load = serially(async () => {
+    const { value } = isRemote ? {} : await tryFetchJson('agent/history');
+    if (value) render(value);
+    await pause(INTERVAL_MS + INTERVAL_PER_CHANGE_MS * (value?.Changes.length ?? 0));
+  });
+  return ({ isChanged }) => {
+    load();
     // The history lags behind the catalog, so a change needs a second load.
-    pending = Math.max(pending, isChanged ? 2 : 1);
-    if (isLoading || isRemote) return;
-    isLoading = true;
-    while (pending > 0 && !document.hidden) {
-      pending--;
-      const { value } = await tryFetchJson('agent/history');
-      if (value) render(value);
-      await pause(INTERVAL_MS + INTERVAL_PER_CHANGE_MS * (value?.Changes.length ?? 0));
-    }
-    isLoading = false;
+    if (isChanged) setTimeout(load, INTERVAL_MS);
   };
 }
 
@@ -57,7 +52,7 @@ export function timeline(changes) {
   }
   const lines = groups.slice(0, LINES_MAX).map(group => {
     const [{ Time, State, Kind, Node, ID }] = group;
-    const state = Kind === 'leader' ? badge('neutral', 'leader') : badge(STATE_ALIASES.get(State) ?? State, State);
+    const state = Kind === 'leader' ? badge('neutral', 'leader') : badge(State.replace(/^in /, ''), State);
     const text = h('span', {}, group.length > 1 ? describeGroup(group) : describeChange(group[0]));
     return h(
       'li',
@@ -91,7 +86,6 @@ function describeGroup(group) {
   return [...byNoun].map(([noun, changes]) => count(changes.length, noun)).join(' and ');
 }
 
-const STATE_ALIASES = new Map([['in maintenance', 'maintenance']]);
 const LINES_MAX = 10;
 const INTERVAL_MS = 1500;
 /** A long history is more expensive to collect, so it is loaded less often. */
