@@ -10,7 +10,9 @@ use crate::sim::network::{FirewallRule, LinkCapacity};
 use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, SimScript};
 use crate::sim::site::Protection;
 
-pub(super) fn generate_fleet_script(seed: u64) -> SimScript {
+/// Successive values of `number` select the kinds of failure in turn, so that no range of seeds
+/// lacks one by chance.
+pub(super) fn generate_fleet_script(seed: u64, number: u64) -> SimScript {
     let mut rng = Rng::with_seed(seed);
     let (servers, agents) = (rng.choice([1, 3, 3, 3]).unwrap(), rng.u8(20..=24));
     let protection = if rng.u8(..4) == 0 { Protection::Acl } else { Protection::None };
@@ -25,12 +27,12 @@ pub(super) fn generate_fleet_script(seed: u64) -> SimScript {
         ..SimScript::default()
     };
     let mut builder = FleetBuilder { script, rng, at: Duration::from_secs(2) };
-    if builder.rng.u8(..5) == 0 {
+    if number % 5 == 1 {
         builder.disturb_narrow_link();
     } else {
         builder.add_gray_fault();
         builder.wait(0..8_000);
-        builder.add_failure();
+        builder.add_failure(number);
     }
     builder.wait(6_000..16_000);
     builder.add(ScriptAction::Heal);
@@ -80,11 +82,11 @@ impl FleetBuilder {
         self.add(action);
     }
 
-    fn add_failure(&mut self) {
+    fn add_failure(&mut self, number: u64) {
         let [lost, mut others] = self.divide_agents(12);
         others.push(NodeSelector::All);
-        match self.rng.u8(..7) {
-            0 | 1 => self.add(ScriptAction::NodeAction(NodeAction::PowerOff, lost)),
+        match number % 7 {
+            1 | 5 => self.add(ScriptAction::NodeAction(NodeAction::PowerOff, lost)),
             2 => {
                 self.add(ScriptAction::NodeAction(
                     NodeAction::PowerOff,
@@ -97,15 +99,16 @@ impl FleetBuilder {
                 self.add(ScriptAction::NodeAction(NodeAction::Start, lost));
             }
             4 => self.add(ScriptAction::Partition(vec![lost, others])),
-            5 => {
-                // A cold start, after which some machines stay off.
+            0 => {
+                // A cold start, after which some machines stay off for longer than their detection
+                // may take.
                 self.add(ScriptAction::NodeAction(
                     NodeAction::PowerOff,
                     [lost, others.clone()].concat(),
                 ));
                 self.wait(0..2_000);
                 self.add(ScriptAction::NodeAction(NodeAction::Start, others));
-                self.wait(4_000..8_000);
+                self.wait(8_000..12_000);
             }
             _ => {}
         }

@@ -10,7 +10,7 @@ use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, Sim
 
 pub(super) fn generate_script(seed: u64) -> SimScript {
     if seed % FLEET_SEED_PERIOD == FLEET_SEED_PERIOD - 1 {
-        return generate_fleet_script(seed);
+        return generate_fleet_script(seed, seed / FLEET_SEED_PERIOD);
     }
     let mut rng = Rng::with_seed(seed);
     let servers = *rng.choice(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5]).unwrap();
