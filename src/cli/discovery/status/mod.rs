@@ -202,7 +202,7 @@ fn print_service(
     let folded = name.to_lowercase();
     let Some(service) = report.services.iter_mut().find(|it| it.service.to_lowercase() == folded)
     else {
-        let services: BTreeMap<String, IgnoredAny> =
+        let services: BTreeMap<String, Option<IgnoredAny>> =
             fetch_if_available(client, "/v1/catalog/services")?;
         return Err(unknown_service_error(name, services.keys().map(String::as_str)));
     };
