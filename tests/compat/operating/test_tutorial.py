@@ -81,6 +81,9 @@ class Pages(unittest.TestCase):
             elif language == "sh":
                 for command in block.splitlines():
                     self.check(command)
+            elif "/etc/cron.d/" in text and language == "text":
+                command = block.strip().split(maxsplit=6)[6].replace("/etc/app/", "").replace("sleep 60", "sleep 0")
+                self.check(f"echo secret >token; {command.replace('run-report', 'echo ran')}", "ran\n")
             else:
                 self.assertIn(language, ("console", "console show"))
                 # Indented lines continue the command.
