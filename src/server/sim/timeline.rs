@@ -28,7 +28,11 @@ async fn compare_with_catalog(servers: &SimServers) -> Option<String> {
         let expected = (healthy.count(), entry.instances.len());
         let history = report.services.iter().find(|it| it.service == entry.name.as_str());
         let last = history.and_then(|it| it.periods.last());
-        (last.map(|it| (it.counts.in_dns as usize, it.counts.instances as usize)) != Some(expected))
+        // A service's availability begins only with its first result.
+        let is_starting = history.is_some_and(|it| it.periods.len() == 1)
+            && entry.instances.values().all(|it| it.checks().any(|check| !check.has_passed()));
+        let counts = last.map(|it| (it.counts.in_dns as usize, it.counts.instances as usize));
+        (counts != Some(expected) && !is_starting)
             .then(|| format!("the history of {} ends with {last:?}, not {expected:?}", entry.name))
     })
 }
