@@ -229,8 +229,7 @@ impl CatalogCache {
     /// Returns whether all services have been prefetched, and `name` is not among them.
     #[must_use]
     pub fn is_service_known_absent(&self, name: &ServiceName) -> bool {
-        let store = &lock(&self.shared.state).prefetcher.store;
-        store.known != Revision(0) && store.service_revision(name).is_none()
+        lock(&self.shared.state).prefetcher.store.is_known_absent(name)
     }
 
     /// Returns whether a server that has a leader is keeping the cache current.

@@ -131,6 +131,17 @@ impl CatalogCacheState {
         }
         let (view, store) = (self.excerpts.view(), &self.prefetcher.store);
         let excerpt = match key {
+            // The prefetch lags behind the cached nodes, such as the agent's own. If they have a
+            // service that is newer than the prefetch, no other instance is known.
+            ExcerptKey::Service(name) if store.is_known_absent(name) => {
+                let service = view.service(name.folded())?;
+                if service.instances.values().any(|it| it.service.create_revision <= store.known) {
+                    // The DNS token cannot read the service, so it may have other instances.
+                    return None;
+                }
+                let nodes = service.instances_by_node(|_| true).collect();
+                Excerpt { revision: PROVISIONAL, nodes, ..Excerpt::default() }
+            }
             ExcerptKey::Service(name) => {
                 let excerpt = store.decode_service(name)?;
                 let is_superseded = |it: &NodeExcerpt| {

@@ -105,6 +105,11 @@ impl PrefetchStore {
             || hash_service_revisions(self.services.values().map(|it| it.revision)) == page.checksum
     }
 
+    /// Returns whether all services have been fetched, and `name` was not among them.
+    pub(in crate::remote) fn is_known_absent(&self, name: &ServiceName) -> bool {
+        self.known != Revision(0) && !self.services.contains_key(name)
+    }
+
     /// Returns a revision up to which the stored data of a service includes every change, or `None`
     /// if the service is not stored.
     pub(in crate::remote) fn service_revision(&self, name: &ServiceName) -> Option<Revision> {

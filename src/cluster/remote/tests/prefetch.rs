@@ -284,3 +284,26 @@ async fn superseded_prefetched_service_is_not_used() {
         "it would look like NXDOMAIN"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn own_service_that_is_newer_than_the_prefetch_is_used_in_an_outage() {
+    let cluster = FakeCluster::new();
+    cluster.register("own", "hidden", "passing");
+    cluster.register("n1", "hidden", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    agent.cache.configure_prefetch(PrefetchScope { agent_count: 5_000, ..scope_with_prefix("w") });
+    wait_for_updates().await;
+    cluster.register("own", "web", "passing");
+    cluster.register("n1", "web", "warning");
+    wait_for_updates().await;
+    cluster.set_servers_up(false);
+    assert!(agent.prefetched_nodes("web").is_empty());
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    assert!(agent.cache.subscribe(&service_key("hidden")).await.is_err());
+    cluster.set_servers_up(true);
+    sleep(Duration::from_secs(2)).await;
+    agent.assert_services(expect![[r#"
+        hidden (in part): own passing
+        web: n1 warning own passing
+    "#]]);
+}

@@ -89,16 +89,15 @@ mod scripts {
         slow:
         agent_at_a_new_leader agent_at_a_removed_server agent_crash agents_without_servers
         behind_server blocked_gossip_port blocked_udp bridge cold_start dead_switch deaf_leader
-        deaths_behind_blocked_port
-        disk_failure_after_a_restart disk_failure_while_timeouts_change dns_during_elections
-        dns_without_servers empty_majority ended_consensus expired_certificates failing_disk
-        hand_over hung_follower hung_leader isolated_leader isolated_servers lost_zone merged_pool
-        moved_agent moved_alone moved_and_restarted moved_apart moved_instance moved_together
-        narrow_link new_addresses paused_while_loading primary_agent_restarts primary_cut_off
-        primary_on_a_server primary_starts_late primary_starts_slowly rejected_agent removed_lease
-        restarted_leader routine_restarts site_shutdown slow_agent slow_disk slow_disks slow_leader
-        slow_network standbys_lost_with_primary token_after_restart updates updates_at_a_wrong_clock
-        wiped_server write_at_a_failed_disk
+        deaths_behind_blocked_port disk_failure_after_a_restart disk_failure_while_timeouts_change
+        dns_during_elections dns_without_servers empty_majority ended_consensus expired_certificates
+        failing_disk hand_over hung_follower hung_leader isolated_leader isolated_servers lost_zone
+        merged_pool moved_agent moved_alone moved_and_restarted moved_apart moved_instance
+        moved_together narrow_link new_addresses paused_while_loading primary_agent_restarts
+        primary_cut_off primary_on_a_server primary_starts_late primary_starts_slowly rejected_agent
+        removed_lease restarted_leader routine_restarts servers_die_before_prefetch site_shutdown
+        slow_agent slow_disk slow_disks slow_leader slow_network standbys_lost_with_primary
+        token_after_restart updates updates_at_a_wrong_clock wiped_server write_at_a_failed_disk
     }
 }
 
