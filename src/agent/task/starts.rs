@@ -102,6 +102,7 @@ impl AgentTask {
         // These take a scan of all definitions, which the registration of an instance must not.
         let guards = LazyCell::new(|| find_primary_guards(&after));
         let failing = LazyCell::new(|| find_failing_owners(before));
+        let returning = LazyCell::new(|| find_returning_owners(before));
         let mut ended = CheckOwners::new();
         for (_, old, new) in diff_maps(&before.checks, &after.checks) {
             let [old, new] = [old, new].map(|check| check.map(|it| &it.definition));
@@ -125,7 +126,10 @@ impl AgentTask {
             let is_primary = id
                 .and_then(|id| after.services.get(id))
                 .is_some_and(|it| !it.definition.failback.0);
-            if is_primary && event != StartEvent::Changed && is_in_maintenance(&after, id) {
+            if is_primary
+                && event != StartEvent::Changed
+                && (is_in_maintenance(&after, id) || returning.contains(owner))
+            {
                 // A critical check would make the standby that serves meanwhile wait for the primary.
                 self.start_check(&new.id, StartEvent::MaintenanceEnded, true);
             } else {
@@ -261,6 +265,12 @@ fn find_failing_owners(local: &LocalView) -> CheckOwners {
         it.status == Critical && !it.life.is_pending() && it.definition.probe != Probe::Maintenance
     });
     failing.map(|it| it.definition.service_id.clone()).collect()
+}
+
+/// Returns the owners whose maintenance has ended, but whose checks have not passed yet.
+fn find_returning_owners(local: &LocalView) -> CheckOwners {
+    let returning = local.checks.values().filter(|it| it.life.phase == Phase::Returning);
+    returning.map(|it| it.definition.service_id.clone()).collect()
 }
 
 /// Returns the owners whose checks can fail an instance with `failback = false`.

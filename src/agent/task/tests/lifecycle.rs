@@ -355,6 +355,25 @@ async fn process_has_30_seconds_to_start_after_maintenance() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn check_added_to_a_primary_that_starts_after_maintenance_causes_no_failover() {
+    for target in maintenance_targets() {
+        let machine = Machine::start(primary(web(1))).await;
+        machine.set_probe(Critical, 0);
+        machine.harness.prober.set_result("added", Critical, "");
+        machine.cycle_maintenance(&target).await;
+        advance_time(seconds(2)).await;
+        let service_id = Some(service_id("web"));
+        let check = CheckDefinition { service_id, ..interval_check("added", 1) };
+        machine.harness.agent.register_check(check).await.unwrap();
+        advance_time(seconds(10)).await;
+        machine.set_probe(Passing, 0);
+        machine.harness.prober.set_result("added", Passing, "");
+        advance_time(seconds(2)).await;
+        assert_eq!(machine.state(), '+', "{target}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn early_failures_are_tolerated_for_one_interval_and_at_most_30_seconds() {
     for (interval_s, tolerated_s) in [(5, 5), (600, 30)] {
         for initial_status in [None, Some(Passing)] {

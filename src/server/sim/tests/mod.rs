@@ -94,10 +94,11 @@ mod scripts {
         failing_disk hand_over hung_follower hung_leader isolated_leader isolated_servers lost_zone
         merged_pool moved_agent moved_alone moved_and_restarted moved_apart moved_instance
         moved_together narrow_link new_addresses paused_while_loading primary_agent_restarts
-        primary_cut_off primary_on_a_server primary_starts_late primary_starts_slowly rejected_agent
-        removed_lease restarted_leader routine_restarts servers_die_before_prefetch site_shutdown
-        slow_agent slow_disk slow_disks slow_leader slow_network standbys_lost_with_primary
-        token_after_restart updates updates_at_a_wrong_clock wiped_server write_at_a_failed_disk
+        primary_cut_off primary_gets_a_check_while_starting primary_on_a_server primary_starts_late
+        primary_starts_slowly rejected_agent removed_lease restarted_leader routine_restarts
+        servers_die_before_prefetch site_shutdown slow_agent slow_disk slow_disks slow_leader
+        slow_network standbys_lost_with_primary token_after_restart updates updates_at_a_wrong_clock
+        wiped_server write_at_a_failed_disk
     }
 }
 
