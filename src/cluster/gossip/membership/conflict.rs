@@ -22,7 +22,9 @@ use lictor_base::model::time::Now;
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::local::{IncarnationCapture, LocalMemberState};
 use crate::gossip::membership::outbox::TimerEvent;
-use crate::gossip::membership::{ExchangeOutcome, ExchangePurpose, GossipAction, Membership};
+use crate::gossip::membership::{
+    CATCH_UP_WAIT, ExchangeOutcome, ExchangePurpose, GossipAction, Membership,
+};
 use crate::gossip::wire::{MemberFilter, MemberRecord, VersionedTags};
 
 /// A conflict between two live agents that have the same name or node ID.
@@ -366,6 +368,8 @@ impl Membership {
         let _ = self.swim.change_identity(identity, &mut self.outbox);
         let _ = self.swim.apply_many(std::iter::empty(), true, &mut self.outbox);
         self.outbox.needs_full_refresh = true;
+        // An agent that was declared dead was cut off, and has missed the broadcasts of that time.
+        self.outbox.schedule(TimerEvent::CatchUp, CATCH_UP_WAIT);
     }
 
     /// Asks a member why this agent was declared dead: either by mistake, or because a newer agent

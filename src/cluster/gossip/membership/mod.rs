@@ -563,8 +563,8 @@ const FANOUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 /// Interval between scans for expired members.
 const REAP_PERIOD: Duration = Duration::from_secs(60);
 
-/// Delay after joining before this agent fetches the member list once more. When many agents join
-/// at once, some of them miss the broadcasts about the others.
+/// Delay after joining or rejoining before this agent fetches the member list once more. When many
+/// agents join at once, some of them miss the broadcasts about the others.
 const CATCH_UP_WAIT: Duration = Duration::from_secs(5);
 
 /// Time to wait for a new member's tags to arrive by broadcast before fetching them.

@@ -36,8 +36,8 @@ pub(super) enum TimerEvent {
     Swim(Timer<MemberIdentity>),
     /// Exchange state with a random member.
     Sync,
-    /// Exchange member lists with a random member once, shortly after joining, to recover any
-    /// missed broadcasts.
+    /// Exchange member lists with a random member once, shortly after joining or rejoining, to
+    /// recover any missed broadcasts.
     CatchUp,
     /// Look for missed updates, shortly after failed members have returned.
     Merged,
