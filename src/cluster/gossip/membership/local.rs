@@ -15,6 +15,7 @@ use lictor_base::model::time::Now;
 use crate::gossip::GossipError;
 use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::Membership;
+use crate::gossip::membership::budget::RECORD_BYTES;
 use crate::gossip::membership::conflict::{Claimant, ConflictKind, NameConflict};
 use crate::gossip::membership::outbox::TimerEvent;
 use crate::gossip::wire::{
@@ -41,6 +42,7 @@ pub(super) struct LocalMember {
     pub(super) logged_claimant: Option<Claimant>,
     /// When this agent announced its leave.
     pub(super) leaving_since: Option<Now>,
+    is_tag_delivery_scheduled: bool,
 }
 
 pub(super) enum LocalMemberState {
@@ -69,6 +71,7 @@ impl LocalMember {
             displaced_owner: None,
             logged_claimant: None,
             leaving_since: None,
+            is_tag_delivery_scheduled: false,
         }
     }
 
@@ -139,6 +142,28 @@ impl Membership {
             VersionedTags { version: self.local.tags.version + 1, values: Arc::new(tags) };
         self.is_list_dirty = true;
         self.broadcast_tags();
+        self.schedule_tag_delivery();
+    }
+
+    pub(super) fn schedule_tag_delivery(&mut self) {
+        if !std::mem::replace(&mut self.local.is_tag_delivery_scheduled, true) {
+            self.outbox.schedule(TimerEvent::DeliverTags, Duration::ZERO);
+        }
+    }
+
+    /// Sends this agent's tags directly to the servers, which learn of its problems from them. A
+    /// broadcast alone can be spent on unreachable members, or omitted for lack of budget.
+    pub(super) fn deliver_tags_to_servers(&mut self) {
+        self.local.is_tag_delivery_scheduled = false;
+        if !matches!(self.local.state, LocalMemberState::Active) || self.local.is_new {
+            return;
+        }
+        let servers: Vec<_> =
+            self.roster.live_servers().take(TAG_RECIPIENTS_MAX).cloned().collect();
+        let local = self.build_local_record(None).to_swim_member();
+        let broadcast = MemberBroadcast::tags_update(&local.id().name, self.local.tags.clone());
+        self.outbox.charge(servers.len() * (RECORD_BYTES + broadcast.encode().len()));
+        self.send_member_updates(&servers, &Message::Gossip, |_| local.clone(), Some(&broadcast));
     }
 
     pub(super) fn broadcast_tags(&mut self) {
@@ -368,6 +393,9 @@ impl Runtime<MemberIdentity> for IncarnationCapture {
 
 /// Maximum encoded size of a broadcast: a name, tags and framing.
 const BROADCAST_BYTES_MAX: usize = 1_024;
+
+/// More than a datacenter's servers, but it bounds the traffic in the WAN pool.
+const TAG_RECIPIENTS_MAX: usize = 9;
 
 /// Interval at which a leave announcement is repeated to a member that has not acknowledged it. At
 /// least two are needed: the first makes the member mark this agent as down, and only the second

@@ -261,7 +261,11 @@ impl Membership {
         self.record_leave_ack(&datagram);
         if datagram.is_ack {
             self.fallback.record_probe_ack(transport, datagram.source.address, &mut self.outbox);
-            self.unreachable.record_ack(datagram.source.address);
+            if self.unreachable.record_ack(datagram.source.address)
+                && self.roster.is_server(&datagram.source.name)
+            {
+                self.schedule_tag_delivery();
+            }
             self.detector.record_reply(&datagram.source);
             let is_latest = self.fallback.is_ack_of_latest_ping(datagram.source.address, bytes);
             let is_regular = is_latest
@@ -361,6 +365,7 @@ impl Membership {
             | TimerEvent::TestUnreachable
             | TimerEvent::TestUdp
             | TimerEvent::FetchTags
+            | TimerEvent::DeliverTags
                 if !self.outbox.can_afford(Urgency::Normal) =>
             {
                 // The jitter gives each postponed task a chance to be the first.
@@ -383,6 +388,7 @@ impl Membership {
             TimerEvent::TestUnreachable => self.probe_unreachable_members(),
             TimerEvent::TestUdp => self.probe_tcp_only_members(),
             TimerEvent::FetchTags => self.fetch_missing_member_tags(),
+            TimerEvent::DeliverTags => self.deliver_tags_to_servers(),
             TimerEvent::PollRival => self.poll_conflicting_agent(),
             TimerEvent::AnnounceLeave => self.announce_leave(),
             TimerEvent::Rejoin => self.contact_saved_members(),

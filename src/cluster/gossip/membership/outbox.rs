@@ -51,6 +51,8 @@ pub(super) enum TimerEvent {
     TestUdp,
     /// Request the tags of new members, if no broadcast has delivered them.
     FetchTags,
+    /// Send this agent's tags directly to the servers.
+    DeliverTags,
     /// Check whether the agent with this agent's name or node ID is alive.
     PollRival,
     /// Resend the leave notice to members that have not acknowledged it.

@@ -35,8 +35,9 @@ impl UnreachableMembers {
         self.failed_tests.contains_key(&member)
     }
 
-    pub(super) fn record_ack(&mut self, member: SocketAddr) {
-        self.failed_tests.remove(&member);
+    /// Returns whether the member was being tested.
+    pub(super) fn record_ack(&mut self, member: SocketAddr) -> bool {
+        self.failed_tests.remove(&member).is_some()
     }
 
     /// Returns the members to ping now, and forgets those that are no longer alive. The test of a

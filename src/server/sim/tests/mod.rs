@@ -97,8 +97,9 @@ mod scripts {
         primary_cut_off primary_gets_a_check_while_starting primary_on_a_server primary_starts_late
         primary_starts_slowly rejected_agent removed_lease restarted_leader routine_restarts
         servers_die_before_prefetch site_shutdown slow_agent slow_disk slow_disks slow_leader
-        slow_network standbys_lost_with_primary tags_change_during_isolation token_after_restart
-        updates updates_at_a_wrong_clock wiped_server write_at_a_failed_disk
+        slow_network standbys_lost_with_primary tags_change_behind_a_bridge
+        tags_change_during_isolation tags_change_without_budget token_after_restart updates
+        updates_at_a_wrong_clock wiped_server write_at_a_failed_disk
     }
 }
 
