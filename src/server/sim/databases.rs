@@ -36,6 +36,8 @@ pub(super) struct DatabaseWorkload {
 struct Database {
     name: &'static str,
     is_reliable: bool,
+    /// Whether the script sets a clock wrong, which can end the wait for a starting primary early.
+    has_wrong_clock: bool,
     hosts: Hosts,
     /// The machines of the priorities 1 to 3.
     machines: Vec<HostId>,
@@ -64,12 +66,14 @@ impl DatabaseWorkload {
         let machines: Vec<_> =
             hosts.agents.numbers().map(HostId::Agent).chain(servers).take(3).collect();
         let has_evidence = script.steps.iter().any(|step| may_deregister(&step.action));
+        let has_wrong_clock = script.steps.iter().any(|step| sets_clock(&step.action));
         let (mut tasks, mut rng) = (JoinSet::new(), Rng::with_seed(script.seed));
         let databases =
             [(RELIABLE_DATABASE, true), ("failing-db", false)].map(|(name, is_reliable)| {
                 let database = Arc::new(Database {
                     name,
                     is_reliable,
+                    has_wrong_clock,
                     hosts: hosts.clone(),
                     machines: machines.clone(),
                     failing: Mutex::default(),
@@ -162,6 +166,7 @@ impl Database {
                 && !net.has_working_link([self.hosts.ip(host), address]);
             if is_off && priority == 1 {
                 ready_at = Instant::now() + STARTUP_TIME;
+                lock(&self.history).has_evidence |= self.has_wrong_clock;
             }
             if Instant::now() < ready_at || lock(&self.failing).contains(&priority) {
                 listener = None;
@@ -258,6 +263,11 @@ fn may_deregister(action: &ScriptAction) -> bool {
         action,
         ScriptAction::NodeAction(Deregister | ForceLeave | StartEmpty | Stop | WipeDisk, _)
     )
+}
+
+fn sets_clock(action: &ScriptAction) -> bool {
+    use NodeAction::{RewindClock, SkewClock};
+    matches!(action, ScriptAction::NodeAction(SkewClock(_) | RewindClock(_), _))
 }
 
 pub(super) const RELIABLE_DATABASE: &str = "reliable-db";
