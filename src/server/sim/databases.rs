@@ -56,6 +56,8 @@ struct DatabaseHistory {
     serving: Option<u16>,
     /// The priorities that a failover has passed over.
     replaced: BTreeSet<u16>,
+    /// The priorities that are being deployed. A sample can miss their maintenance.
+    draining: BTreeSet<u16>,
     violations: BTreeSet<String>,
 }
 
@@ -140,7 +142,11 @@ impl Database {
                         (json!(format!("{id}-check-{round}")), json!(id));
                     agent.put("/v1/agent/check/register", &check).await;
                 }
-                1 | 2 => deploy(&agent, &id, choice == 2).await,
+                1 | 2 => {
+                    lock(&self.history).draining.insert(priority.into());
+                    deploy(&agent, &id, choice == 2).await;
+                    lock(&self.history).draining.remove(&priority.into());
+                }
                 3 => {
                     agent.put(&format!("/v1/agent/service/deregister/{id}"), &Value::Null).await;
                     id = format!("{}-{priority}-{round}", self.name);
@@ -238,7 +244,8 @@ impl DatabaseHistory {
                 it.checks().any(|it| it.status == HealthStatus::Critical && !it.is_maintenance())
             })
         };
-        if self.serving.replace(best).is_some_and(|before| before < best && is_down(&before)) {
+        let before = self.serving.replace(best).filter(|it| !self.draining.contains(it));
+        if before.is_some_and(|before| before < best && is_down(&before)) {
             self.replaced.extend((1..best).filter(is_down));
         }
     }
