@@ -14,10 +14,10 @@ use lictor_base::model::time::Now;
 
 use crate::gossip::GossipError;
 use crate::gossip::identity::MemberIdentity;
-use crate::gossip::membership::Membership;
 use crate::gossip::membership::budget::RECORD_BYTES;
 use crate::gossip::membership::conflict::{Claimant, ConflictKind, NameConflict};
 use crate::gossip::membership::outbox::TimerEvent;
+use crate::gossip::membership::{CATCH_UP_WAIT, Membership};
 use crate::gossip::wire::{
     GossipDatagram, MemberBroadcast, MemberRecord, SwimCodec, VersionedTags, WireUserEvent,
 };
@@ -42,7 +42,8 @@ pub(super) struct LocalMember {
     pub(super) logged_claimant: Option<Claimant>,
     /// When this agent announced its leave.
     pub(super) leaving_since: Option<Now>,
-    is_tag_delivery_scheduled: bool,
+    /// How many more times the tags are sent to the servers. A timer is pending unless this is zero.
+    tag_deliveries_left: u8,
 }
 
 pub(super) enum LocalMemberState {
@@ -71,7 +72,7 @@ impl LocalMember {
             displaced_owner: None,
             logged_claimant: None,
             leaving_since: None,
-            is_tag_delivery_scheduled: false,
+            tag_deliveries_left: 0,
         }
     }
 
@@ -146,7 +147,7 @@ impl Membership {
     }
 
     pub(super) fn schedule_tag_delivery(&mut self) {
-        if !std::mem::replace(&mut self.local.is_tag_delivery_scheduled, true) {
+        if std::mem::replace(&mut self.local.tag_deliveries_left, TAG_DELIVERIES) == 0 {
             self.outbox.schedule(TimerEvent::DeliverTags, Duration::ZERO);
         }
     }
@@ -154,7 +155,10 @@ impl Membership {
     /// Sends this agent's tags directly to the servers, which learn of its problems from them. A
     /// broadcast alone can be spent on unreachable members, or omitted for lack of budget.
     pub(super) fn deliver_tags_to_servers(&mut self) {
-        self.local.is_tag_delivery_scheduled = false;
+        self.local.tag_deliveries_left = self.local.tag_deliveries_left.saturating_sub(1);
+        if 0 < self.local.tag_deliveries_left {
+            self.outbox.schedule(TimerEvent::DeliverTags, CATCH_UP_WAIT);
+        }
         if !matches!(self.local.state, LocalMemberState::Active) || self.local.is_new {
             return;
         }
@@ -393,6 +397,9 @@ impl Runtime<MemberIdentity> for IncarnationCapture {
 
 /// Maximum encoded size of a broadcast: a name, tags and framing.
 const BROADCAST_BYTES_MAX: usize = 1_024;
+
+/// The second delivery follows a partition that is too short for any probe to reveal.
+const TAG_DELIVERIES: u8 = 2;
 
 /// More than a datacenter's servers, but it bounds the traffic in the WAN pool.
 const TAG_RECIPIENTS_MAX: usize = 9;

@@ -101,10 +101,13 @@ fn changed_tags_reach_the_servers_before_the_next_gossip_round() {
     }
 }
 
+/// A server gets the second delivery, whereas a client agent waits for its periodic sync.
 #[test]
 fn missed_tag_change_is_synced_later() {
-    for seed in 0..5 {
+    for (seed, (role, secs_max)) in (0..10).zip([("consul", 4), ("node", 60)].into_iter().cycle()) {
         let mut network = converged_pool(seed, 5);
+        let own_tags = MemberTags::from_iter([("role", role)]);
+        network.with_membership(4, |membership, now| membership.set_tags(own_tags, now));
         let name = network.agents[1].name.clone();
         let tags = MemberTags::from_iter([("role", "node")]);
         let has_tags = |network: &GossipNetwork| {
@@ -117,7 +120,8 @@ fn missed_tag_change_is_synced_later() {
         network.run_for(Duration::from_secs(2));
         network.agents[4].side = 0;
         assert!(!has_tags(&network), "seed {seed}");
-        assert!(network.run_until(Duration::from_secs(60), has_tags).is_some(), "seed {seed}");
+        let time = network.run_until(Duration::from_secs(secs_max), has_tags);
+        assert!(time.is_some(), "seed {seed}");
     }
 }
 
