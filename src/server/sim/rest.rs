@@ -10,7 +10,7 @@ use crate::sim::hosts::Hosts;
 use crate::sim::process::AgentHandle;
 use crate::telemetry::metrics::MetricsRecorder;
 
-/// Waits for a quiet period. Sessions may still expire during the first ones.
+/// Waits for a quiet period. Sessions and the graces of checks may expire in the first ones.
 pub(super) async fn await_rest(hosts: &Hosts) -> Result<(), String> {
     let agents = hosts.running();
     for agent in &agents {
@@ -74,7 +74,7 @@ fn data_dir_bytes(agent: &AgentHandle) -> u64 {
     bytes
 }
 
-const PERIODS_MAX: u32 = 4;
+const PERIODS_MAX: u32 = 6;
 const SAMPLES_PER_PERIOD: u32 = 6;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
