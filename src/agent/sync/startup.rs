@@ -14,6 +14,8 @@ use crate::LocalView;
 
 /// Returns the primaries with `failback = false` that `commands` would fail only because they are
 /// starting or get a new ID. Unless the agent first asks the cluster to wait, a standby takes over.
+/// That request is a separate command, and covers only an instance that serves. A standby that begins
+/// to serve between the two commands is therefore held.
 ///
 /// `synced_for` is the time since the first sync. Before that, any failure may date from before the
 /// agent started.
