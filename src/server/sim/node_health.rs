@@ -2,7 +2,7 @@
 //!
 //! - A running agent with a working link to the leader never fails, and never loses its session.
 //! - A dead machine fails within `DETECTION_TIME_MAX`, unless all client agents are lost. That of a
-//!   primary may take `PRIMARY_RETURN_TIME` longer.
+//!   primary may take `PRIMARY_RETURN_TIME` longer, and a blocked gossip port also adds some time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -20,7 +20,8 @@ use tokio::time::sleep;
 
 use crate::sim::databases::RELIABLE_DATABASE;
 use crate::sim::hosts::{HostId, Hosts};
-use crate::sim::script::Expectation;
+use crate::sim::network::FirewallRule;
+use crate::sim::script::{Expectation, ScriptAction, SimScript};
 use crate::sim::servers::SimServer;
 use crate::sim::site::{APP_TOKEN, put_until_accepted};
 
@@ -28,6 +29,7 @@ use crate::sim::site::{APP_TOKEN, put_until_accepted};
 #[derive(Clone)]
 pub(super) struct HealthMonitor {
     hosts: Hosts,
+    detection_time_max: Duration,
     state: Arc<Mutex<HealthHistory>>,
 }
 
@@ -53,8 +55,14 @@ struct NodeHistory {
 }
 
 impl HealthMonitor {
-    pub(super) fn new(hosts: Hosts) -> Self {
-        Self { hosts, state: Arc::default() }
+    pub(super) fn new(hosts: Hosts, script: &SimScript) -> Self {
+        let blocks_gossip = script
+            .steps
+            .iter()
+            .any(|step| matches!(step.action, ScriptAction::Firewall(FirewallRule::DropGossip, _)));
+        let detection_time_max =
+            if blocks_gossip { BLOCKED_DETECTION_TIME_MAX } else { DETECTION_TIME_MAX };
+        Self { hosts, detection_time_max, state: Arc::default() }
     }
 
     /// Gives each client agent a session that depends on its `serfHealth`.
@@ -168,7 +176,7 @@ impl HealthMonitor {
         let had_session = node.has_session;
         node.has_session = had_session && view.sessions().any(|it| it.node == entry.node.name);
         node.had_primary |= view.nodes_with_primaries().contains(&entry.node.name);
-        let time_max = DETECTION_TIME_MAX + PRIMARY_RETURN_TIME * u32::from(node.had_primary);
+        let time_max = self.detection_time_max + PRIMARY_RETURN_TIME * u32::from(node.had_primary);
         if node.is_failed && !was_failed && VERDICT_DELAY_MAX < node.connected_for {
             Some("has a critical serfHealth, although it runs and reaches the leader")
         } else if had_session && !node.has_session && VERDICT_DELAY_MAX < node.connected_for {
@@ -213,3 +221,6 @@ const VERDICT_DELAY_MAX: Duration = Duration::from_millis(2_500);
 
 /// The time that the manual states for any single leader.
 const DETECTION_TIME_MAX: Duration = Duration::from_secs(12);
+
+/// A leader whose probes all fail takes itself for the slow one, and triples its suspicion timeout.
+const BLOCKED_DETECTION_TIME_MAX: Duration = Duration::from_secs(15);

@@ -129,7 +129,10 @@ impl Simulation {
         let operator = tasks.spawn(send_operator_requests(servers.clone(), receiver));
         Self {
             dns: DnsMonitor::new(&servers, &agents),
-            health: HealthMonitor::new(Hosts { servers: servers.clone(), agents: agents.clone() }),
+            health: HealthMonitor::new(
+                Hosts { servers: servers.clone(), agents: agents.clone() },
+                script,
+            ),
             servers,
             agents,
             recorder: HistoryRecorder::new(),
