@@ -52,11 +52,14 @@ class Status(Place):
 
         until(lambda: len(client.get("status/peers")) == 3 and not problems(), "three healthy voters")
         leader = leader_of(servers)
+        # Each server polls the others on its own schedule, so the leader may not have their reports yet.
+        until(lambda: self.sh(leader, "lictor status -check", None).startswith("OK"), "OK at the leader")
         next(server for server in servers if server is not leader).kill()
         expected = {"Kind": "no_tolerance", "Servers": 3, "HealthyServers": 2}
         until(lambda: problems()[:1] == [expected], "no_tolerance in the overview")
         until(lambda: self.sh(client, "lictor status -check", None).startswith("WARNING: cluster at risk"), "status")
-        self.assertIn("2 of 3 servers healthy", leader.run("status", "-check", code=1))
+        until(lambda: "2 of 3 servers healthy" in self.sh(leader, "lictor status -check", None), "the leader's count")
+        leader.run("status", "-check", code=1)
 
     def test_history_lists_failures_then_actions_then_registrations(self):
         server = self.server(LICTOR, 1)
