@@ -139,6 +139,10 @@ impl CatalogCacheState {
                     // The DNS token cannot read the service, so it may have other instances.
                     return None;
                 }
+                if service.instances.values().any(|it| !it.service.failback.0) {
+                    // The instance may be the standby of a primary that is not known.
+                    return None;
+                }
                 let nodes = service.instances_by_node(|_| true).collect();
                 Excerpt { revision: PROVISIONAL, nodes, ..Excerpt::default() }
             }

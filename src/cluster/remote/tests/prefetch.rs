@@ -307,3 +307,21 @@ async fn own_service_that_is_newer_than_the_prefetch_is_used_in_an_outage() {
         web: n1 warning own passing
     "#]]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn own_instance_is_not_used_in_an_outage_if_it_may_be_a_standby() {
+    let cluster = FakeCluster::new();
+    let agent = cluster.start_agent(None, Now(0));
+    agent.cache.configure_prefetch(PrefetchScope { agent_count: 5_000, ..scope_with_prefix("") });
+    wait_for_updates().await;
+    cluster.register("own", "web", "passing");
+    cluster.apply(serde_json::json!({
+        "op": "register", "node": "own",
+        "service": {"id": "pg", "name": "pg", "priority": 2, "failback": false},
+    }));
+    wait_for_updates().await;
+    cluster.set_servers_up(false);
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    assert!(agent.prefetched_nodes("pg").is_empty());
+    assert!(agent.cache.subscribe(&service_key("pg")).await.is_err());
+}
