@@ -17,16 +17,21 @@
 //! "An interval" is at most 30 s. A check without a result raises no alarm, and `sync::startup`
 //! keeps it from causing a failover.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use lictor_base::model::check::FIRST_RUN_MAX;
 use lictor_base::model::definition::CheckDefinition;
 use lictor_base::model::health::HealthStatus::{self, Critical};
+use lictor_base::model::name::ServiceId;
 use lictor_base::model::time::Now;
 
 use crate::schedule::ProbeLane;
 use crate::threshold::{ResultStreak, StatusThreshold};
-use crate::{DefinitionSource, LocalCheck};
+use crate::{DefinitionSource, LocalCheck, LocalView};
+
+/// The owners of checks: service IDs, and `None` for the node.
+pub(crate) type CheckOwners = BTreeSet<Option<ServiceId>>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Lifecycle {
@@ -35,7 +40,7 @@ pub(crate) struct Lifecycle {
     started: Option<Now>,
     /// Until when a `Starting` check keeps a healthy status despite failures.
     trust_end: Now,
-    grace_end: Now,
+    pub(crate) grace_end: Now,
     /// Whether a run has finished since that event.
     pub(crate) has_run: bool,
     /// Whether the agent started with this check, and its target has not responded since.
@@ -124,6 +129,12 @@ impl Lifecycle {
         Self { phase, started: Some(now), trust_end, grace_end, has_run: false, ..*life }
     }
 
+    /// Makes a new check share the grace of a primary that is starting, which ends at `end`. The
+    /// check keeps at least its own short grace, and so its threshold.
+    pub(crate) fn share_grace(self, end: Now) -> Self {
+        Self { grace_end: end.max(self.trust_end), ..self }
+    }
+
     /// Returns the state after a run, and the status that the check takes, if any.
     pub(crate) fn finish_run(
         check: &LocalCheck,
@@ -185,6 +196,25 @@ impl Lifecycle {
 
 pub(crate) fn is_evaluated_by_agent(definition: &CheckDefinition) -> bool {
     definition.probe.timing().is_some() || definition.probe.alias_target().is_some()
+}
+
+/// Returns the owners whose checks can fail an instance with `failback = false`.
+pub(crate) fn find_primary_guards(local: &LocalView) -> CheckOwners {
+    let primaries = local.services.iter().filter(|(_, it)| !it.definition.failback.0);
+    let mut owners: CheckOwners = primaries.flat_map(|(id, _)| [Some(id.clone()), None]).collect();
+    let mut count = 0;
+    // Each round follows one more level of aliases.
+    while count < owners.len() {
+        count = owners.len();
+        for check in local.checks.values() {
+            if let Some((_, service)) = check.definition.probe.alias_target()
+                && owners.contains(&check.definition.service_id)
+            {
+                owners.insert(service.cloned());
+            }
+        }
+    }
+    owners
 }
 
 /// Returns how long a persisted result stays valid.

@@ -10,10 +10,12 @@
 
 mod tokens;
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use lictor_base::model::definition::Probe;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::ALIASED_NODES_MAX;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
@@ -23,7 +25,7 @@ use lictor_state::catalog::diff::diff_maps;
 
 use crate::alias::tokens::AliasPermissions;
 pub(crate) use crate::alias::tokens::AliasTokens;
-use crate::lifecycle::Phase;
+use crate::lifecycle::{CheckOwners, Phase, find_primary_guards};
 use crate::{LocalCheck, LocalView};
 
 /// The status and output of an alias check.
@@ -97,7 +99,7 @@ pub(crate) fn reevaluate_alias_checks(
     index.reindex_changed_checks(local);
     let aliases = index.aliases.iter().filter_map(|id| local.checks.get(id));
     let permissions = tokens.refresh(&aliases.map(|check| token_secret(local, check)).collect());
-    let resolver = AliasResolver { local, index, view, node, permissions };
+    let resolver = AliasResolver { local, index, view, node, permissions, guards: OnceCell::new() };
     let evaluate = |id: &CheckId| (id.clone(), resolver.evaluate(id));
     let states: Vec<(CheckId, AliasState)> = index.aliases.iter().map(evaluate).collect();
     let mut is_changed = false;
@@ -150,6 +152,8 @@ struct AliasResolver<'a> {
     view: &'a View,
     node: &'a NodeName,
     permissions: &'a AliasPermissions,
+    /// The result of `find_primary_guards`, which takes a scan of all definitions.
+    guards: OnceCell<CheckOwners>,
 }
 
 /// A check that an alias mirrors.
@@ -187,6 +191,11 @@ impl<'a> MirroredCheck<'a> {
             output: &check.output,
             is_hidden: false,
         }
+    }
+
+    fn is_local_node_maintenance(&self) -> bool {
+        !self.is_service_check
+            && self.local.is_some_and(|check| check.definition.probe == Probe::Maintenance)
     }
 }
 
@@ -230,6 +239,9 @@ impl<'a> AliasResolver<'a> {
             };
             return AliasState { status, output, is_provisional, awaits_first_result: false };
         }
+        // The maintenance of this node already excludes its primaries from DNS. A critical alias
+        // would also cause a permanent failover.
+        targets.retain(|target| !(target.is_local_node_maintenance() && self.guards_primary(root)));
         let count = targets.len();
         targets.retain(|target| target.local.is_none_or(|check| !check.life.is_pending()));
         let state = combine_into_worst_status(&targets);
@@ -243,6 +255,11 @@ impl<'a> AliasResolver<'a> {
             },
             Some(_) | None => state,
         }
+    }
+
+    fn guards_primary(&self, alias: &CheckId) -> bool {
+        let guards = self.guards.get_or_init(|| find_primary_guards(self.local));
+        self.local.checks.get(alias).is_some_and(|it| guards.contains(&it.definition.service_id))
     }
 
     /// Returns the checks of `node` and `service`, as far as the token of `alias` permits.

@@ -2,7 +2,7 @@
 //! from the node's catalog entry.
 
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,16 +17,16 @@ use lictor_base::supervise::process::wall_time;
 use lictor_state::catalog::diff::diff_maps;
 
 use crate::LocalView;
-use crate::lifecycle::{Lifecycle, Phase, StartEvent, is_evaluated_by_agent, result_lifetime};
+use crate::lifecycle::{
+    CheckOwners, Lifecycle, Phase, StartEvent, find_primary_guards, is_evaluated_by_agent,
+    result_lifetime,
+};
 use crate::local::{self, CheckChange};
 use crate::store::{PersistedCheckState, PersistedRun};
 use crate::sync::withhold::is_handed_over;
 use crate::task::results::PublishTo;
 use crate::task::{AgentTask, STATES_WRITE_DELAY};
 use crate::threshold::ResultStreak;
-
-/// The owners of checks: service IDs, and `None` for the node.
-type CheckOwners = BTreeSet<Option<ServiceId>>;
 
 /// Marks an instance that was recently registered, or got another address or port.
 pub(super) struct NewAddress {
@@ -126,18 +126,23 @@ impl AgentTask {
             let is_primary = id
                 .and_then(|id| after.services.get(id))
                 .is_some_and(|it| !it.definition.failback.0);
-            if is_primary
-                && event != StartEvent::Changed
-                && (is_in_maintenance(&after, id) || returning.contains(owner))
-            {
-                // A critical check would make the standby that serves meanwhile wait for the primary.
-                self.start_check(&new.id, StartEvent::MaintenanceEnded, true);
-            } else {
-                self.start_check(
-                    &new.id,
-                    event,
-                    is_primary || (event == StartEvent::Added && guards.contains(owner)),
-                );
+            let guards_primary =
+                is_primary || (event == StartEvent::Added && guards.contains(owner));
+            if !guards_primary || event == StartEvent::Changed {
+                self.start_check(&new.id, event, guards_primary);
+                continue;
+            }
+            let grace_end = match owner {
+                Some(_) => returning.get(owner),
+                None => guards.iter().filter_map(|guard| returning.get(guard)).max(),
+            };
+            // A critical check would make the standby that serves meanwhile wait for the primary.
+            let is_away = is_primary && (grace_end.is_some() || is_in_maintenance(&after, id));
+            let event = if is_away { StartEvent::MaintenanceEnded } else { event };
+            self.start_check(&new.id, event, true);
+            if let Some((end, check)) = grace_end.zip(self.local.checks.get(&new.id)) {
+                let life = check.life.share_grace(*end);
+                local::set_lifecycle(&mut self.local, &new.id, life);
             }
         }
         self.start_checks_after_maintenance(&ended);
@@ -267,27 +272,13 @@ fn find_failing_owners(local: &LocalView) -> CheckOwners {
     failing.map(|it| it.definition.service_id.clone()).collect()
 }
 
-/// Returns the owners whose maintenance has ended, but whose checks have not passed yet.
-fn find_returning_owners(local: &LocalView) -> CheckOwners {
-    let returning = local.checks.values().filter(|it| it.life.phase == Phase::Returning);
-    returning.map(|it| it.definition.service_id.clone()).collect()
-}
-
-/// Returns the owners whose checks can fail an instance with `failback = false`.
-fn find_primary_guards(local: &LocalView) -> CheckOwners {
-    let primaries = local.services.iter().filter(|(_, it)| !it.definition.failback.0);
-    let mut owners: CheckOwners = primaries.flat_map(|(id, _)| [Some(id.clone()), None]).collect();
-    let mut count = 0;
-    // Each round follows one more level of aliases.
-    while count < owners.len() {
-        count = owners.len();
-        for check in local.checks.values() {
-            if let Some((_, service)) = check.definition.probe.alias_target()
-                && owners.contains(&check.definition.service_id)
-            {
-                owners.insert(service.cloned());
-            }
-        }
+/// Returns the owners whose maintenance has ended, but whose checks have not passed yet, with the
+/// end of their grace.
+fn find_returning_owners(local: &LocalView) -> BTreeMap<Option<ServiceId>, Now> {
+    let mut owners = BTreeMap::new();
+    for check in local.checks.values().filter(|it| it.life.phase == Phase::Returning) {
+        let end = owners.entry(check.definition.service_id.clone()).or_default();
+        *end = check.life.grace_end.max(*end);
     }
     owners
 }

@@ -357,19 +357,50 @@ async fn process_has_30_seconds_to_start_after_maintenance() {
 #[tokio::test(start_paused = true)]
 async fn check_added_to_a_primary_that_starts_after_maintenance_causes_no_failover() {
     for target in maintenance_targets() {
-        let machine = Machine::start(primary(web(1))).await;
-        machine.set_probe(Critical, 0);
-        machine.harness.prober.set_result("added", Critical, "");
-        machine.cycle_maintenance(&target).await;
-        advance_time(seconds(2)).await;
-        let service_id = Some(service_id("web"));
-        let check = CheckDefinition { service_id, ..interval_check("added", 1) };
-        machine.harness.agent.register_check(check).await.unwrap();
-        advance_time(seconds(10)).await;
-        machine.set_probe(Passing, 0);
-        machine.harness.prober.set_result("added", Passing, "");
-        advance_time(seconds(2)).await;
-        assert_eq!(machine.state(), '+', "{target}");
+        for owner in [None, Some(service_id("web"))] {
+            let machine = Machine::start(primary(web(1))).await;
+            machine.set_probe(Critical, 0);
+            machine.harness.prober.set_result("added", Critical, "");
+            machine.cycle_maintenance(&target).await;
+            advance_time(seconds(2)).await;
+            let check = CheckDefinition { service_id: owner.clone(), ..interval_check("added", 1) };
+            machine.harness.agent.register_check(check).await.unwrap();
+            advance_time(seconds(10)).await;
+            machine.set_probe(Passing, 0);
+            machine.harness.prober.set_result("added", Passing, "");
+            advance_time(seconds(2)).await;
+            assert_eq!(machine.state(), '+', "{target} {owner:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replacing_its_check_gives_a_primary_no_more_time_to_start() {
+    let machine = Machine::start(primary(web(1))).await;
+    machine.set_probe(Critical, 0);
+    machine.harness.prober.set_result("new", Critical, "");
+    machine.cycle_maintenance(&json!("web")).await;
+    advance_time(seconds(20)).await;
+    let replaced = primary(service("web", vec![interval_check("new", 1)]));
+    machine.harness.agent.register_service(replaced, true).await.unwrap();
+    advance_time(seconds(9)).await;
+    assert!(!machine.harness.format_catalog().contains("check new critical"));
+    advance_time(seconds(2)).await;
+    assert!(machine.harness.format_catalog().contains("check new critical"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn alias_of_a_primary_does_not_mirror_the_maintenance_of_their_node() {
+    for (failback, expected) in [(true, Critical), (false, Passing)] {
+        let web = service("web", vec![alias_check("a", None, None)]);
+        let machine =
+            Machine::start(ServiceDefinition { failback: Failback(failback), ..web }).await;
+        let agent = &machine.harness.agent;
+        agent.set_node_maintenance(Some(String::new())).await.unwrap();
+        assert_eq!(machine.observe(1).await, "m");
+        assert!(machine.harness.format_catalog().contains(&format!("check a {expected}")));
+        agent.set_node_maintenance(None).await.unwrap();
+        assert_eq!(machine.observe(1).await, "+");
     }
 }
 
