@@ -56,12 +56,12 @@ struct NodeHistory {
 
 impl HealthMonitor {
     pub(super) fn new(hosts: Hosts, script: &SimScript) -> Self {
-        let blocks_gossip = script
-            .steps
-            .iter()
-            .any(|step| matches!(step.action, ScriptAction::Firewall(FirewallRule::DropGossip, _)));
+        let blocks_all_agents = script.steps.iter().any(|step| {
+            matches!(&step.action, ScriptAction::Firewall(FirewallRule::DropGossip, [_, blocked])
+                if blocked.len() == usize::from(script.agents))
+        });
         let detection_time_max =
-            if blocks_gossip { BLOCKED_DETECTION_TIME_MAX } else { DETECTION_TIME_MAX };
+            if blocks_all_agents { BLOCKED_DETECTION_TIME_MAX } else { DETECTION_TIME_MAX };
         Self { hosts, detection_time_max, state: Arc::default() }
     }
 
