@@ -139,8 +139,8 @@ impl CatalogCacheState {
                     // The DNS token cannot read the service, so it may have other instances.
                     return None;
                 }
-                if service.instances.values().any(|it| !it.service.failback.0) {
-                    // The instance may be the standby of a primary that is not known.
+                if service.may_have_standby() {
+                    // Its primary may be among the instances that are not known.
                     return None;
                 }
                 let nodes = service.instances_by_node(|_| true).collect();

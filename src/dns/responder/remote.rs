@@ -17,9 +17,32 @@ use crate::responder::target::{InvalidNameReason, NameKind, ServiceLookup, Targe
 use crate::responder::upstream::{ExcerptMiss, PendingLookup, UpstreamResult};
 use crate::responder::wire::question::QuestionSection;
 
+/// Resolves a catalog name from a client agent's cache, or through a server.
+pub(super) fn resolve_on_client_agent<'k>(
+    question: &QuestionSection<'_>,
+    target: &Target<'k>,
+    client: DnsClient,
+    context: &QueryContext<'k>,
+) -> LookupOutcome<'k> {
+    if let Some(outcome) = remote_outcome_on_cache_miss(question, target, client, context) {
+        return outcome;
+    }
+    match (resolve::resolve_in_catalog(question, target, client, context), &target.kind) {
+        // An instance that this agent does not know may be healthy, or have the tag.
+        (
+            LookupOutcome::NxDomain(_),
+            NameKind::Service(ServiceLookup { name, .. })
+            | NameKind::Instance { service: name, .. },
+        ) if context.view.is_service_incomplete(name) => {
+            LookupOutcome::NotReady(ExtendedErrorKind::NoServer)
+        }
+        (outcome, _) => outcome,
+    }
+}
+
 /// Resolves a name that the client agent has not cached. Returns `None` if the local view is
 /// sufficient to answer.
-pub(super) fn remote_outcome_on_cache_miss<'k>(
+fn remote_outcome_on_cache_miss<'k>(
     question: &QuestionSection<'_>,
     target: &Target<'k>,
     client: DnsClient,

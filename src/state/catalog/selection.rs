@@ -283,6 +283,12 @@ pub struct NameFilters<'s> {
 }
 
 impl ServiceEntry {
+    /// Returns whether an instance has `failback = false`, and may therefore be a standby.
+    #[must_use]
+    pub fn may_have_standby(&self) -> bool {
+        self.instances.values().any(|it| !it.service.failback.0)
+    }
+
     /// Sorts instances of this service by priority, and keeps the order of equal ones.
     pub fn sort_by_priority(&self, instances: &mut [&Arc<Instance>]) {
         if 0 < self.prioritized_instances {

@@ -6,7 +6,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 
@@ -42,6 +42,8 @@ pub struct ExcerptSet {
     services: OrdMap<ServiceName, AccessFlag>,
     nodes: OrdMap<NodeName, AccessFlag>,
     tokens: OrdMap<SecretHash, AccessFlag>,
+    /// The services that may have instances which this agent does not know.
+    incomplete_services: OrdSet<ServiceName>,
 }
 
 /// Records that a query has read a service, node or token in a client agent's cache, so that unused
@@ -96,12 +98,26 @@ impl View {
         self.overlaid_services.contains(folded_name)
     }
 
-    /// Lets a client agent answer for the overlaid services that have no instances elsewhere.
-    pub fn cover_overlaid_services(&mut self, is_only_local: impl Fn(&ServiceName) -> bool) {
+    /// Lets a client agent answer with its own instances for the overlaid services that are too new
+    /// to be cached.
+    pub fn cover_overlaid_services(&mut self, is_new: impl Fn(&ServiceName) -> bool) {
         let ViewCoverage::Excerpts(excerpts) = &mut self.coverage else { return };
-        for name in self.overlaid_services.iter().filter(|name| is_only_local(name)) {
-            excerpts.services.entry(name.clone()).or_default();
+        for name in &self.overlaid_services {
+            if !excerpts.services.contains_key(name)
+                && self.catalog.services.get(name).is_some_and(|it| !it.may_have_standby())
+                && is_new(name)
+            {
+                excerpts.services.insert(name.clone(), AccessFlag::default());
+                excerpts.set_incomplete(name, true);
+            }
         }
+    }
+
+    /// Returns whether a client agent answers for this service without knowing all its instances.
+    #[must_use]
+    pub fn is_service_incomplete(&self, folded_name: &str) -> bool {
+        matches!(&self.coverage, ViewCoverage::Excerpts(excerpts)
+            if excerpts.incomplete_services.contains(folded_name))
     }
 
     /// Returns whether the view may be used to answer queries.
@@ -173,10 +189,19 @@ impl ExcerptSet {
         }
     }
 
+    pub fn set_incomplete(&mut self, service: &ServiceName, is_incomplete: bool) {
+        if is_incomplete {
+            self.incomplete_services.insert(service.clone());
+        } else {
+            self.incomplete_services.remove(service);
+        }
+    }
+
     pub fn remove(&mut self, key: &ExcerptKey) {
         match key {
             ExcerptKey::Service(name) => {
                 self.services.remove(name);
+                self.incomplete_services.remove(name);
             }
             ExcerptKey::Node(name) => {
                 self.nodes.remove(name);

@@ -97,6 +97,10 @@ impl ExcerptStore {
         let after: BTreeMap<_, _> =
             excerpt.nodes.into_iter().map(|it| (it.node.name.clone(), it)).collect();
         cached.nodes.extend(after.clone());
+        if let ExcerptKey::Service(name) = key {
+            let is_from_local_data = excerpt.revision == PROVISIONAL && !cached.nodes.is_empty();
+            self.names.set_incomplete(name, is_from_local_data);
+        }
         self.newest = self.newest.max(excerpt.revision);
         Some(self.replace_nodes(key, [&before, &after], excerpt.revision))
     }

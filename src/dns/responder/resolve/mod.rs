@@ -192,8 +192,7 @@ fn resolve_by_zone_kind<'k>(
             None if context.view.has_entire_catalog() => {
                 resolve_in_catalog(question, target, client, context)
             }
-            None => remote::remote_outcome_on_cache_miss(question, target, client, context)
-                .unwrap_or_else(|| resolve_in_catalog(question, target, client, context)),
+            None => remote::resolve_on_client_agent(question, target, client, context),
         },
         MatchedZone::Reverse4 | MatchedZone::Reverse6 => match context.catalog_error() {
             Some(error) => LookupOutcome::NotReady(error),
@@ -267,7 +266,7 @@ fn resolve_in_zone<'k>(
     found
 }
 
-fn resolve_in_catalog<'k>(
+pub(super) fn resolve_in_catalog<'k>(
     question: &QuestionSection<'_>,
     target: &Target<'k>,
     client: DnsClient,

@@ -4,6 +4,9 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::name::ServiceName;
+use lictor_cluster::remote::PrefetchScope;
+use lictor_state::acl::Authorizer;
 use lictor_state::catalog::CommandLevel;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -76,6 +79,54 @@ async fn agents_without_a_leader_follow_their_own_instances() {
         cluster.servers.start(2).await;
         assert_steady(&[&client, &server], "new", &[4], 15).await;
         assert_steady(&[&client, &server], "web", &[3], 1).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn service_that_is_newer_than_the_prefetch_gets_no_negative_answer_in_an_outage() {
+    let config = "dns_config { prefetch_limit = 100 }";
+    let cluster = TestCluster::start_with_client_config(1, Protection::None, config).await;
+    let (agent, cache) = (cluster.agent(1), cluster.agents.agent(1).unwrap().cache);
+    // In a large cluster, the prefetch pauses for seconds after a change, and misses the next ones.
+    let rules = Authorizer::allow_all().node_and_service_rules();
+    cache.configure_prefetch(PrefetchScope { rules, instances_max: 100, agent_count: 5_000 });
+    register(&cluster.server(), instance("first", 1)).await;
+    wait(1).await;
+    register(&cluster.server(), instance("web", 2)).await;
+    register(&agent, instance("web", 1)).await;
+    put(&agent, "agent/check/fail/service:web1").await;
+    register(&agent, ranked_instance("db", 2)).await;
+    wait(2).await;
+    cluster.servers.kill(1);
+    for name in ["web", "db"] {
+        assert!(cache.is_service_known_absent(&ServiceName::new(name).unwrap()));
+        assert!(cache.reader().load().service(name).is_some());
+    }
+    wait(10).await;
+    assert_eq!(resolve_addresses(&agent, "web").await, None);
+    put(&agent, "agent/check/warn/service:db2").await;
+    register(&agent, instance("later", 1)).await;
+    wait(2).await;
+    assert_eq!(resolve_addresses(&agent, "db").await, None, "its primary is not known");
+    for is_restarted in [false, true] {
+        if is_restarted {
+            cluster.agents.kill(1);
+            cluster.agents.start(1).unwrap().wait_for_startup().await;
+        }
+        let agent = cluster.agent(1);
+        for name in ["web", "later"] {
+            put(&agent, &format!("agent/check/pass/service:{name}1")).await;
+            assert_eq!(resolve(&agent, name).await, [1]);
+            assert_eq!(resolve_addresses(&agent, &format!("tag.{name}")).await, None);
+            put(&agent, &format!("agent/check/fail/service:{name}1")).await;
+            assert_eq!(resolve_addresses(&agent, name).await, None);
+        }
+    }
+    cluster.servers.start(1).await;
+    wait(15).await;
+    assert_eq!(resolve(&cluster.agent(1), "web").await, [2]);
+    for name in ["tag.web", "later"] {
+        assert_eq!(resolve(&cluster.agent(1), name).await, [0; 0]);
     }
 }
 
