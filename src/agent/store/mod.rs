@@ -92,6 +92,9 @@ pub(crate) struct PersistedRun {
     /// The address and port of the check's instance. Versions before 0.16.0 omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) endpoint: Option<String>,
+    /// Whether the instance was still starting after maintenance. Versions before 0.17.0 omit it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_returning: bool,
 }
 
 /// Identifies the service or check that a file contains.

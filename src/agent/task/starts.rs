@@ -62,6 +62,10 @@ impl AgentTask {
                         self.tracker.resume_last_result(id, run.at, run.streak);
                         continue;
                     }
+                    // The instance stays in maintenance, so that a standby keeps serving.
+                    Some(run) if run.is_returning && run.boot_id == self.boot_id => {
+                        StartEvent::MaintenanceEnded
+                    }
                     Some(_) => StartEvent::Expired,
                     None => StartEvent::Booted,
                 };
@@ -72,7 +76,8 @@ impl AgentTask {
     /// Returns the latest run of each periodic check, for persisting.
     pub(super) fn last_runs(&self) -> BTreeMap<CheckId, PersistedRun> {
         let runs = self.tracker.last_results().filter_map(|(id, at, streak)| {
-            let at = match self.local.checks.get(id)?.life.phase {
+            let phase = self.local.checks.get(id)?.life.phase;
+            let at = match phase {
                 Phase::Settled => at,
                 Phase::Starting | Phase::Added => return None,
                 Phase::Moved | Phase::Returning | Phase::Unknown => Now(0),
@@ -84,6 +89,7 @@ impl AgentTask {
                     boot_id: self.boot_id.clone(),
                     streak,
                     endpoint: self.endpoint_of(id),
+                    is_returning: phase == Phase::Returning,
                 },
             ))
         });
@@ -219,7 +225,7 @@ impl AgentTask {
         let (Some(check), now) = (check, self.clock.now()) else { return };
         let life = Lifecycle::start(check, event, guards_primary, now);
         local::set_lifecycle(&mut self.local, id, life);
-        if life.phase == Phase::Moved || event == StartEvent::Expired {
+        if matches!(life.phase, Phase::Moved | Phase::Returning) || event == StartEvent::Expired {
             // The old result must not apply again after another restart.
             self.tracker.resume_last_result(id, Now(0), ResultStreak::Empty);
         }

@@ -56,6 +56,10 @@ impl Machine {
     /// Restarts the agent as if it had crashed. `edit` changes the persisted state of the check `c`.
     async fn restart(&mut self, downtime_s: u64, edit: fn(&mut Value)) {
         advance_time(seconds(100)).await;
+        self.restart_now(downtime_s, edit).await;
+    }
+
+    async fn restart_now(&mut self, downtime_s: u64, edit: fn(&mut Value)) {
         let path = self.dir.path().join("agent/states.json");
         let mut states: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
         self.harness.stop.cancel();
@@ -370,6 +374,28 @@ async fn check_added_to_a_primary_that_starts_after_maintenance_causes_no_failov
             machine.harness.prober.set_result("added", Passing, "");
             advance_time(seconds(2)).await;
             assert_eq!(machine.state(), '+', "{target} {owner:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn primary_that_starts_after_maintenance_stays_in_it_when_its_agent_restarts() {
+    for target in maintenance_targets() {
+        for result in [Passing, Critical] {
+            let mut machine = Machine::start(primary(web(1))).await;
+            machine.set_probe(Critical, 0);
+            machine.cycle_maintenance(&target).await;
+            advance_time(seconds(8)).await;
+            machine.restart_now(1, |_| ()).await;
+            machine.set_probe(Critical, 0);
+            assert_eq!(machine.observe(10).await, "mmmmmmmmmm", "{target}");
+            let catalog = machine.harness.format_catalog();
+            assert!(!catalog.contains("check c critical"), "{target}: {catalog}");
+            machine.set_probe(result, 0);
+            advance_time(seconds(21)).await;
+            let catalog = machine.harness.format_catalog();
+            assert!(catalog.contains(&format!("check c {result}")), "{target}: {catalog}");
+            assert_eq!(machine.state() == '+', result == Passing, "{target}: {catalog}");
         }
     }
 }
