@@ -103,6 +103,7 @@ impl CatalogCacheState {
         let change = ExcerptChange { key: key.clone(), known, excerpt: Some(excerpt.clone()) };
         let was_replaced = excerpt.follows_restore || self.excerpts.is_entry_outdated(key);
         let mut changes = self.excerpts.apply_update(key, known, excerpt, now)?;
+        self.excerpts.update_completeness(key, &self.prefetcher.store);
         if is_new && let ExcerptKey::Node(name) = key {
             // The view can now answer for the node, even if its data has not changed.
             changes.topics.insert(Topic::Node(name.clone()));
@@ -294,6 +295,9 @@ pub(super) fn restore_cache(
             }
             excerpts.mark_outdated_if_provisional(&key);
         }
+    }
+    for (key, _) in excerpts.base_revisions() {
+        excerpts.update_completeness(&key, &prefetched);
     }
     if is_from_older_version {
         excerpts.mark_all_entries_outdated();

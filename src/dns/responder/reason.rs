@@ -46,6 +46,8 @@ pub(super) enum ExtendedErrorKind {
     TooOld(Duration),
     /// The answer needs data from a lictor server, but no server responded.
     NoServer,
+    /// The answer would be negative, but the service may have instances that this agent lacks.
+    IncompleteService,
 }
 
 impl ExtendedErrorKind {
@@ -67,6 +69,7 @@ impl ExtendedErrorKind {
             Self::NotReady
             | Self::TokenUnresolved
             | Self::DuplicateCluster
+            | Self::IncompleteService
             | Self::NotSigned
             | Self::TooOld(_) => 14,
             Self::Prohibited => 18,
@@ -103,6 +106,9 @@ impl fmt::Display for ExtendedErrorKind {
                 write!(out, "current as of {} s ago", age.as_secs())
             }
             Self::NoServer => out.write_str("the name is not cached, and no server has answered"),
+            Self::IncompleteService => {
+                out.write_str("the service is new, and this agent may not know all its instances")
+            }
             Self::TooOld(age) => {
                 write!(out, "the catalog was last current {} s ago", age.as_secs())
             }

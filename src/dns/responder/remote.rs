@@ -34,7 +34,7 @@ pub(super) fn resolve_on_client_agent<'k>(
             NameKind::Service(ServiceLookup { name, .. })
             | NameKind::Instance { service: name, .. },
         ) if context.view.is_service_incomplete(name) => {
-            LookupOutcome::NotReady(ExtendedErrorKind::NoServer)
+            LookupOutcome::NotReady(ExtendedErrorKind::IncompleteService)
         }
         (outcome, _) => outcome,
     }

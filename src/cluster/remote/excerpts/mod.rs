@@ -20,6 +20,7 @@ use lictor_state::catalog::view::{AccessFlag, ExcerptSet};
 use lictor_state::catalog::{Catalog, Excerpt, ExcerptKey, View, apply};
 
 use crate::remote::message::encode_message;
+use crate::remote::prefetch::PrefetchStore;
 
 /// The cached data (excerpt) of each subscribed service, node and token, and the partial catalog
 /// merged from it.
@@ -97,10 +98,6 @@ impl ExcerptStore {
         let after: BTreeMap<_, _> =
             excerpt.nodes.into_iter().map(|it| (it.node.name.clone(), it)).collect();
         cached.nodes.extend(after.clone());
-        if let ExcerptKey::Service(name) = key {
-            let is_from_local_data = excerpt.revision == PROVISIONAL && !cached.nodes.is_empty();
-            self.names.set_incomplete(name, is_from_local_data);
-        }
         self.newest = self.newest.max(excerpt.revision);
         Some(self.replace_nodes(key, [&before, &after], excerpt.revision))
     }
@@ -130,6 +127,16 @@ impl ExcerptStore {
         if let Some(cached) = self.entries.get_mut(key).filter(|it| it.revision == PROVISIONAL) {
             cached.mark_outdated();
         }
+    }
+
+    /// Records whether `key` is a service that was filled from the cached nodes, because it is newer
+    /// than the prefetch. The cache file does not store this, so it is derived from the entry.
+    pub(super) fn update_completeness(&mut self, key: &ExcerptKey, prefetched: &PrefetchStore) {
+        let (ExcerptKey::Service(name), Some(cached)) = (key, self.entries.get(key)) else {
+            return;
+        };
+        let is_provisional = cached.revision == PROVISIONAL && !cached.nodes.is_empty();
+        self.names.set_incomplete(name, is_provisional && prefetched.is_known_absent(name));
     }
 
     pub(super) fn is_entry_outdated(&self, key: &ExcerptKey) -> bool {

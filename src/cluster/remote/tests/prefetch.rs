@@ -300,8 +300,10 @@ async fn own_service_that_is_newer_than_the_prefetch_is_used_in_an_outage() {
     assert!(agent.prefetched_nodes("web").is_empty());
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
     assert!(agent.cache.subscribe(&service_key("hidden")).await.is_err());
+    assert!(agent.cache.reader().load().is_service_incomplete("web"));
     cluster.set_servers_up(true);
     sleep(Duration::from_secs(2)).await;
+    assert!(!agent.cache.reader().load().is_service_incomplete("web"));
     agent.assert_services(expect![[r#"
         hidden (in part): own passing
         web: n1 warning own passing

@@ -29,6 +29,7 @@ async fn run_agent(cluster: &Arc<FakeCluster>, path: PathBuf) -> [Priority; 2] {
     let name = ServiceName::new("db").unwrap();
     let prefetched =
         agent.cache.shared.state.lock().unwrap().prefetcher.store.decode_service(&name);
+    assert!(!agent.cache.reader().load().is_service_incomplete("db"), "old data is complete");
     agent.stop().await;
     [cached, prefetched.unwrap().nodes[0].services[0].priority]
 }
