@@ -164,7 +164,10 @@ impl Lifecycle {
             Phase::Moved => (Phase::Starting, Some(Critical)),
             phase => (phase, Some(Critical)),
         };
-        (Self { phase, ..life }, status)
+        // The grace after maintenance also counts as the one after the agent's start.
+        let is_booting =
+            life.is_booting && (life.phase, phase) != (Phase::Returning, Phase::Settled);
+        (Self { phase, is_booting, ..life }, status)
     }
 
     /// Returns the state in which a slow check becomes critical after `OLD_RESULT_TIME`, or `None`

@@ -230,7 +230,10 @@ impl AgentTask {
             self.tracker.resume_last_result(id, Now(0), ResultStreak::Empty);
         }
         self.tracker.restart(id, now);
-        self.schedule_persisting_check_states(STATES_WRITE_DELAY);
+        // The end of maintenance is already stored, so a crash would now expose the old result.
+        let is_urgent = event == StartEvent::MaintenanceEnded;
+        let delay = if is_urgent { Duration::ZERO } else { STATES_WRITE_DELAY };
+        self.schedule_persisting_check_states(delay);
         let output = match (event, life.phase) {
             (StartEvent::Expired, _) if !self.local.discard_check_output => EXPIRED_OUTPUT,
             (StartEvent::Expired, _) | (StartEvent::Moved, Phase::Moved) => "",

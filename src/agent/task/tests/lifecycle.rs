@@ -396,7 +396,23 @@ async fn primary_that_starts_after_maintenance_stays_in_it_when_its_agent_restar
             let catalog = machine.harness.format_catalog();
             assert!(catalog.contains(&format!("check c {result}")), "{target}: {catalog}");
             assert_eq!(machine.state() == '+', result == Passing, "{target}: {catalog}");
+            let standby = machine.harness.reader.load().node("n2").cloned().unwrap();
+            assert!(standby.checks.is_empty(), "{target}: the standby must not wait again");
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn crash_just_after_maintenance_does_not_revive_the_old_result() {
+    for target in maintenance_targets() {
+        let mut machine = Machine::start(web(600)).await;
+        advance_time(seconds(5)).await;
+        machine.set_probe(Critical, 2);
+        machine.cycle_maintenance(&target).await;
+        advance_time(Duration::from_millis(100)).await;
+        machine.restart_now(0, |_| ()).await;
+        machine.set_probe(Critical, 2);
+        assert_eq!(machine.observe(4).await, "mmmm", "{target}");
     }
 }
 
