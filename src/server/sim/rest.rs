@@ -17,31 +17,36 @@ pub(super) async fn await_rest(hosts: &Hosts) -> Result<(), String> {
         // This makes a client agent subscribe to the anonymous token.
         agent.send_as("", "GET /v1/agent/services", b"").await;
     }
+    let mut writers: Vec<_> = agents.iter().collect();
     for _ in 1..PERIODS_MAX {
-        if check_period(&agents).await.is_ok() {
+        if check_period(&agents, &mut writers).await.is_ok() {
             return Ok(());
         }
     }
-    check_period(&agents).await
+    check_period(&agents, &mut writers).await
 }
 
-async fn check_period(agents: &[AgentHandle]) -> Result<(), String> {
+/// `writers` are the agents whose disk has not had a quiet period yet. Each may have its own, because
+/// some agent of a large cluster is always saving a certificate or the results of its checks.
+async fn check_period(
+    agents: &[AgentHandle],
+    writers: &mut Vec<&AgentHandle>,
+) -> Result<(), String> {
     // All simulated agents run on this thread.
     let recorder = MetricsRecorder::new(TelemetryConfig::default());
     let _recording = metrics::set_default_local_recorder(&recorder);
-    let mut disks: Vec<_> = agents.iter().map(|agent| (agent, data_dir_bytes(agent), 0)).collect();
+    let mut disks: Vec<_> =
+        writers.drain(..).map(|agent| (agent, data_dir_bytes(agent), 0)).collect();
     for _ in 0..SAMPLES_PER_PERIOD {
         sleep(SAMPLE_INTERVAL).await;
         for (agent, before, writes) in &mut disks {
             let bytes = data_dir_bytes(agent);
             *writes += u32::from(std::mem::replace(before, bytes) != bytes);
-            if FILE_WRITES_MAX < *writes {
-                return Err(format!(
-                    "at rest, {} keeps writing to its data directory",
-                    agent.name()
-                ));
-            }
         }
+    }
+    writers.extend(disks.iter().filter(|(.., writes)| FILE_WRITES_MAX < *writes).map(|it| it.0));
+    if let Some(agent) = writers.first() {
+        return Err(format!("at rest, {} keeps writing to its data directory", agent.name()));
     }
     let counters = recorder.cumulative_snapshot(Now(0)).counters;
     let servers = agents.iter().filter(|it| it.agent.raft().is_some()).count();
@@ -78,4 +83,5 @@ const PERIODS_MAX: u32 = 6;
 const SAMPLES_PER_PERIOD: u32 = 6;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-const FILE_WRITES_MAX: u32 = 3;
+/// A cache that keeps rejecting an update still retries, and saves its file, once a second.
+const FILE_WRITES_MAX: u32 = 1;
