@@ -63,8 +63,10 @@ fn documented_operations_keep_cluster_available() {
         assert_eq!(http_exchange(client.http, "PUT", "/v1/kv/later", b"x").0, 200);
         assert!(run(&agents[1], restore).contains("Restored snapshot"));
         assert_eq!(http_exchange(client.http, "GET", "/v1/kv/later", b"").0, 404);
-        let peers = run(&agents[2], replace);
+        run(&agents[2], &replace.replace("NODE", &agents[2].name));
+        let peers = run(&agents[2], "lictor operator raft list-peers");
         assert_eq!(peers.lines().count(), 4, "{peers}");
+        assert!(!peers.contains("false"), "the script ends before all servers vote: {peers}");
         is_done.store(true, Ordering::Relaxed);
         dns.join().unwrap();
     });
