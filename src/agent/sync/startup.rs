@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use lictor_base::model::check::is_maintenance_id;
 use lictor_base::model::health::HealthStatus::Critical;
 use lictor_base::model::limits::PRIMARY_RETURN_TIME;
 use lictor_base::model::name::{CheckId, ServiceId};
@@ -25,20 +26,25 @@ pub(super) fn find_starting_primaries<'a>(
     local: &LocalView,
     synced_for: Option<Duration>,
 ) -> BTreeSet<&'a ServiceId> {
-    let is_starting = |check: &&CheckRegistration| {
+    let is_starting = |check: &CheckRegistration| {
         let is_booting = local.checks.get(&check.id).is_some_and(|it| it.life.is_booting);
         let is_new = check.has_result == Some(false)
             && entry.checks.get(&check.id).is_none_or(|it| it.status != Critical);
-        check.status == Critical
-            && (is_new || synced_for.is_none_or(|time| is_booting && time < PRIMARY_RETURN_TIME))
+        is_new || synced_for.is_none_or(|time| is_booting && time < PRIMARY_RETURN_TIME)
     };
     let primary = |id: &ServiceId| entry.services.get(id).filter(|it| !it.failback.0);
-    let mut services = BTreeSet::new();
+    let (mut services, mut failed) = (BTreeSet::new(), BTreeSet::new());
     for command in commands {
-        for check in command.registrations().flat_map(|it| &it.checks).filter(is_starting) {
+        let checks = command.registrations().flat_map(|it| &it.checks);
+        for check in checks.filter(|it| it.status == Critical) {
+            let affected = match () {
+                () if is_starting(check) => &mut services,
+                () if is_maintenance_id(check.id.as_str()) => continue,
+                () => &mut failed,
+            };
             match &check.service_id {
-                Some(id) => services.extend([id]),
-                None => services.extend(entry.services.keys()),
+                Some(id) => affected.extend([id]),
+                None => affected.extend(entry.services.keys()),
             }
         }
         if let Command::Deregister(Deregistration { target, .. }) = command
@@ -52,7 +58,7 @@ pub(super) fn find_starting_primaries<'a>(
             services.extend((has_new_id || synced_for.is_none()).then_some(id));
         }
     }
-    services.retain(|id| primary(id).is_some());
+    services.retain(|id| primary(id).is_some() && !failed.contains(id));
     services
 }
 
