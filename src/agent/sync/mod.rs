@@ -60,7 +60,7 @@ use lictor_state::catalog::state::NodeEntry;
 use crate::lifecycle::Phase;
 use crate::maintenance::is_service_maintenance_check;
 use crate::sync::fields::without_ignored_fields;
-use crate::sync::withhold::{RemovalFilter, is_registration_withheld};
+use crate::sync::withhold::{RegistrationFilter, RemovalFilter};
 use crate::{LocalCheck, LocalView};
 
 /// The local state that the catalog should match.
@@ -167,15 +167,17 @@ impl SyncScope {
 
     /// Selects the checks of `scope` that only the catalog has. The command that removes one may name
     /// only its service, and becomes obsolete if that service is registered again. Also selects the
-    /// pending checks, which must accompany their service if it is registered before their result.
+    /// pending and withheld checks, which must accompany their service if it is registered before
+    /// their result.
     pub(crate) fn add_unsettled_checks(
         &mut self,
         scope: &Self,
         entry: &NodeEntry,
         local: &LocalView,
     ) {
+        let filter = RegistrationFilter::new(Some(entry), local, scope);
         let is_unsettled = |id: &&CheckId| match local.checks.get(*id) {
-            Some(check) => check.life.is_pending(),
+            Some(check) => check.life.is_pending() || filter.is_withheld(check),
             None => entry.checks.contains_key(*id),
         };
         self.checks.extend(scope.checks.iter().filter(is_unsettled).cloned());
@@ -237,7 +239,9 @@ pub(crate) fn plan_sync(
         diff.node_registration =
             Some(build_register_command(desired, Some(node_info), None, Vec::new()));
     }
-    let mut checks = collect_differing_checks(entry, desired, scope, &mut diff.deferred_outputs);
+    let filter = RegistrationFilter::new(entry.map(Arc::as_ref), desired.local, scope);
+    let mut checks =
+        collect_differing_checks(entry, desired, scope, &filter, &mut diff.deferred_outputs);
     let (services, moved) = (scope.services.iter(), scope.moved_services(desired.local));
     for (id, local) in services.filter_map(|id| desired.local.services.get_key_value(id)) {
         let before = entry.and_then(|entry| entry.services.get(id));
@@ -270,6 +274,8 @@ pub(crate) fn plan_sync(
                 is_existing && is_service_maintenance_check(desired.local, &check.id)
             });
         checks.insert(Some(id.clone()), separate);
+        let maintenance = filter.plan_maintenance(id).filter(|_| !is_existing);
+        let own = maintenance.into_iter().chain(own).collect();
         let mut chunks = split_checks_by_command_size(own).into_iter();
         let first_chunk = chunks.next().unwrap_or_default();
         diff.commands.push(build_register_command(desired, None, Some(service), first_chunk));
@@ -293,12 +299,13 @@ fn collect_differing_checks(
     entry: Option<&Arc<NodeEntry>>,
     desired: &DesiredState<'_>,
     scope: &SyncScope,
+    filter: &RegistrationFilter<'_>,
     outputs: &mut BTreeSet<CheckId>,
 ) -> BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> {
     let mut checks: BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> = BTreeMap::new();
     for id in &scope.checks {
         let Some(local) = desired.local.checks.get(id) else { continue };
-        if entry.is_some_and(|entry| is_registration_withheld(entry, desired.local, local)) {
+        if filter.is_withheld(local) {
             continue;
         }
         let state = to_check_registration(local);

@@ -135,14 +135,16 @@ impl PrincipalSelector<'_> {
         let check = registration.checks.first().and_then(|check| self.local.checks.get(&check.id));
         let check = check.map(|check| &check.definition);
         let check_token = || to_principal(&check?.token);
-        if let Some(service) = &registration.service {
-            let own = service_token(&service.id).map(|token| (token, TokenUse::Required));
-            return own.or_else(|| Some((check_token()?, TokenUse::Preferred)));
+        if let Some(token) = registration.service.as_ref().and_then(|it| service_token(&it.id)) {
+            return Some((token, TokenUse::Required));
         }
         let Some(check) = check else {
             // Only the check of an ending maintenance has no local definition.
             return maintenance_token(registration.checks.first()?.service_id.as_ref()?);
         };
+        if registration.service.is_some() {
+            return Some((check_token()?, TokenUse::Preferred));
+        }
         let (service, probe) = (check.service_id.as_ref(), &check.probe);
         let (token, is_optional) = match service.and_then(service_token) {
             Some(token) => (token, *probe == Probe::Maintenance),

@@ -13,26 +13,79 @@ use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::lifecycle::Phase;
+use crate::sync::SyncScope;
 use crate::{LocalCheck, LocalView};
 
-/// Returns whether the registration of `check` must wait for its result. A new instance is
-/// registered with its pending checks as critical, so that it does not resolve before they pass.
-pub(super) fn is_registration_withheld(
-    entry: &NodeEntry,
-    local: &LocalView,
-    check: &LocalCheck,
-) -> bool {
-    let is_in_catalog = |id: &ServiceId| {
-        let both = entry.services.get(id).zip(local.services.get(id));
-        both.is_some_and(|(stored, own)| stored.name == own.definition.name)
-    };
-    check.life.is_pending()
-        && match &check.definition.service_id {
-            Some(id) => is_in_catalog(id),
-            // A server without services of its own still has the service `consul`.
-            None if local.services.is_empty() => !entry.services.is_empty(),
-            None => entry.services.keys().any(is_in_catalog),
+/// Keeps a check out of the catalog until it has a result.
+pub(super) struct RegistrationFilter<'a> {
+    entry: Option<&'a NodeEntry>,
+    local: &'a LocalView,
+    /// One awaited check of each owner that is starting after maintenance.
+    returning: BTreeMap<Option<&'a ServiceId>, &'a LocalCheck>,
+    has_returning_primary: bool,
+}
+
+impl<'a> RegistrationFilter<'a> {
+    /// `scope` must include all pending checks.
+    pub(super) fn new(
+        entry: Option<&'a NodeEntry>,
+        local: &'a LocalView,
+        scope: &SyncScope,
+    ) -> Self {
+        let checks = scope.checks.iter().filter_map(|id| local.checks.get(id));
+        let checks = checks.filter(|check| check.life.phase == Phase::Returning);
+        let returning = checks.map(|it| (it.definition.service_id.as_ref(), &**it)).collect();
+        let mut filter = Self { entry, local, returning, has_returning_primary: false };
+        filter.has_returning_primary = !filter.returning.is_empty()
+            && local.services.keys().any(|id| filter.is_returning_primary(id));
+        filter
+    }
+
+    /// A new instance is registered with its pending checks as critical, so that it does not resolve
+    /// before they pass, unless [`Self::plan_maintenance`] covers it.
+    pub(super) fn is_withheld(&self, check: &LocalCheck) -> bool {
+        let owner = check.definition.service_id.as_ref();
+        if check.awaits_first_result() {
+            // A critical check would make the standby that serves meanwhile wait for the primary.
+            return match owner {
+                Some(id) => self.is_returning_primary(id),
+                None => self.has_returning_primary && self.is_in_catalog(None),
+            };
         }
+        check.life.is_pending()
+            && (self.find_awaited_check(owner).is_some() || self.is_in_catalog(owner))
+    }
+
+    /// Returns the maintenance check with which a starting instance enters the catalog, as after a
+    /// leave.
+    pub(super) fn plan_maintenance(&self, id: &ServiceId) -> Option<CheckRegistration> {
+        let check = build_ending_maintenance(Some(id), self.find_awaited_check(Some(id))?)?;
+        (!self.local.checks.contains_key(&check.id)).then_some(check)
+    }
+
+    fn find_awaited_check(&self, owner: Option<&ServiceId>) -> Option<&LocalCheck> {
+        self.returning.get(&owner).or_else(|| self.returning.get(&None)).copied()
+    }
+
+    fn is_returning_primary(&self, id: &ServiceId) -> bool {
+        self.find_awaited_check(Some(id)).is_some()
+            && self.local.services.get(id).is_some_and(|it| !it.definition.failback.0)
+    }
+
+    /// Returns whether the catalog has the instance, or any instance of the node.
+    fn is_in_catalog(&self, owner: Option<&ServiceId>) -> bool {
+        let Some(entry) = self.entry else { return false };
+        let has_instance = |id: &ServiceId| {
+            let both = entry.services.get(id).zip(self.local.services.get(id));
+            both.is_some_and(|(stored, own)| stored.name == own.definition.name)
+        };
+        match owner {
+            Some(id) => has_instance(id),
+            // A server without services of its own still has the service `consul`.
+            None if self.local.services.is_empty() => !entry.services.is_empty(),
+            None => entry.services.keys().any(has_instance),
+        }
+    }
 }
 
 /// Retains a failing check or a maintenance check in the catalog while the checks that take its
@@ -74,16 +127,7 @@ impl<'a> RemovalFilter<'a> {
                 None => None,
             };
             let has_failed = has_failed_rerun(awaited);
-            let mut notes = format!("{AWAITED_CHECK_PREFIX}`{}`", awaited.definition.id);
-            if has_failed {
-                let output = redacted_first_line(&awaited.output);
-                notes.extend([
-                    FAILED_RERUN_INFIX,
-                    if output.is_empty() { "" } else { ": " },
-                    &output,
-                ]);
-            }
-            let check = CheckRegistration::for_maintenance(owner, ENDING_MAINTENANCE_NAME, notes)?;
+            let check = build_ending_maintenance(owner, awaited)?;
             let is_needed = match entry.checks.get(&check.id) {
                 Some(stored)
                     if stored.is_cluster_maintenance() || self.is_unseen_handover(stored) =>
@@ -112,6 +156,18 @@ impl<'a> RemovalFilter<'a> {
             failed_last.map(|check| (check.definition.service_id.as_ref(), &**check)).collect()
         })
     }
+}
+
+fn build_ending_maintenance(
+    owner: Option<&ServiceId>,
+    awaited: &LocalCheck,
+) -> Option<CheckRegistration> {
+    let mut notes = format!("{AWAITED_CHECK_PREFIX}`{}`", awaited.definition.id);
+    if has_failed_rerun(awaited) {
+        let output = redacted_first_line(&awaited.output);
+        notes.extend([FAILED_RERUN_INFIX, if output.is_empty() { "" } else { ": " }, &output]);
+    }
+    CheckRegistration::for_maintenance(owner, ENDING_MAINTENANCE_NAME, notes)
 }
 
 fn has_failed_rerun(check: &LocalCheck) -> bool {

@@ -117,6 +117,15 @@ impl Machine {
         }
     }
 
+    fn is_standby_healthy(&self) -> bool {
+        self.harness.reader.load().node("n2").unwrap().checks.is_empty()
+    }
+
+    fn is_primary_held(&self) -> bool {
+        let view = self.harness.reader.load();
+        view.node("n1").unwrap().checks.values().any(|it| it.is_cluster_maintenance())
+    }
+
     /// Returns the state early in each of the next `count` seconds.
     async fn observe(&self, count: usize) -> String {
         let mut states = String::new();
@@ -396,8 +405,69 @@ async fn primary_that_starts_after_maintenance_stays_in_it_when_its_agent_restar
             let catalog = machine.harness.format_catalog();
             assert!(catalog.contains(&format!("check c {result}")), "{target}: {catalog}");
             assert_eq!(machine.state() == '+', result == Passing, "{target}: {catalog}");
-            let standby = machine.harness.reader.load().node("n2").cloned().unwrap();
-            assert!(standby.checks.is_empty(), "{target}: the standby must not wait again");
+            assert!(machine.is_standby_healthy(), "{target}: the standby must not wait again");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn primary_that_starts_after_maintenance_stays_in_it_after_a_leave() {
+    for target in maintenance_targets() {
+        for result in [Passing, Critical] {
+            let mut machine = Machine::start(primary(web(1))).await;
+            machine.set_probe(Critical, 0);
+            machine.cycle_maintenance(&target).await;
+            advance_time(seconds(8)).await;
+            machine.harness.agent.leave(true).await.unwrap();
+            machine.restart_now(1, |_| ()).await;
+            machine.set_probe(Critical, 0);
+            assert_eq!(machine.observe(10).await, "mmmmmmmmmm", "{target}");
+            assert!(machine.is_standby_healthy(), "{target}");
+            machine.set_probe(result, 0);
+            advance_time(seconds(21)).await;
+            assert_eq!(machine.state() == '+', result == Passing, "{target}");
+            assert_eq!(machine.is_primary_held(), result == Critical, "{target}");
+            assert!(machine.is_standby_healthy(), "{target}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn return_after_a_leave_does_not_end_a_later_maintenance() {
+    let mut machine = Machine::start(primary(web(1))).await;
+    machine.set_probe(Critical, 0);
+    machine.cycle_maintenance(&json!("web")).await;
+    advance_time(seconds(2)).await;
+    machine.apply(json!({"op": "maintenance_start", "target": {"service": "web"}, "reason": ""}));
+    machine.harness.agent.leave(true).await.unwrap();
+    machine.restart_now(1, |_| ()).await;
+    machine.set_probe(Passing, 2);
+    assert_eq!(machine.observe(5).await, "mmmmm");
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_ttl_check_of_a_primary_that_starts_after_maintenance_keeps_the_standby() {
+    for target in maintenance_targets() {
+        for owner in [None, Some(service_id("web"))] {
+            for (is_updated, result) in [(true, Passing), (false, Passing), (false, Critical)] {
+                let case = format!("{target} {owner:?} {is_updated} {result}");
+                let machine = Machine::start(primary(web(1))).await;
+                let agent = &machine.harness.agent;
+                machine.set_probe(Critical, 0);
+                machine.cycle_maintenance(&target).await;
+                advance_time(seconds(2)).await;
+                let check = CheckDefinition { service_id: owner.clone(), ..ttl_check("t", 600) };
+                agent.register_check(check.clone()).await.unwrap();
+                advance_time(seconds(10)).await;
+                assert!(machine.is_standby_healthy(), "{case}");
+                if is_updated {
+                    agent.update_ttl(&check.id, Passing, String::new()).await.unwrap();
+                }
+                machine.set_probe(result, 0);
+                advance_time(seconds(20)).await;
+                assert_eq!(machine.state() == '+', is_updated, "{case}");
+                assert_eq!(machine.is_primary_held(), result == Critical, "{case}");
+            }
         }
     }
 }
