@@ -7,8 +7,8 @@
 //! `enable_tag_override`, the last writer wins: re-registering the service counts as a write, but a
 //! sync does not. The agent adopts tags written by other clients into its own definition.
 //!
-//! The commands of a plan are independent of each other, except that
-//! [`SyncPlan::node_registration`] must be applied first and [`SyncPlan::final_commands`] last.
+//! The commands of a plan are independent of each other, except for the order that [`SyncPlan`]
+//! describes.
 //!
 //! The checks in one command total at most [`SYNC_CHECKS_BYTES_MAX`]. If many checks change at once
 //! or have large output, they are split across several commands.
@@ -79,7 +79,7 @@ pub(crate) struct DesiredState<'a> {
 pub(crate) struct SyncPlan {
     /// Registers the node if it is missing or differs. Must be applied before the other commands.
     pub(crate) node_registration: Option<Command>,
-    /// Service and check updates, which may be applied in any order.
+    /// Service and check updates. Critical node checks go first, and the others in any order.
     pub(crate) commands: Vec<Command>,
     /// Registers the checks that did not fit into their service's command, and removes checks. Must
     /// be applied after `commands`, so that maintenance ends only once the new results are stored.

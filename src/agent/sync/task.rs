@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::ArcSwap;
 use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, stream};
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::SYNC_COMMANDS_MAX;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::number::Revision;
@@ -242,10 +243,14 @@ impl CatalogSyncer {
             )));
         }
         let mut result = self.request_time_for_starting_primaries(&commands).await;
-        if result != SyncOutcome::NoLeader {
-            result = self.propose_commands_concurrently(commands).await;
+        // An instance that returns after a leave must not be healthy before its node's checks exist.
+        let (first, rest) = commands.into_iter().partition(registers_critical_node_check);
+        for commands in [first, rest] {
+            // Continue even if a command was refused, since the rest may concern other services.
+            if result != SyncOutcome::NoLeader {
+                result = worst_outcome(result, self.propose_commands_concurrently(commands).await);
+            }
         }
-        // Continue even if a command was refused, since the rest may concern other services.
         if result != SyncOutcome::NoLeader {
             self.synced_since.get_or_insert(self.clock.now());
             result =
@@ -497,6 +502,11 @@ impl CatalogSyncer {
             Err(error) => Err(error.to_string()),
         }
     }
+}
+
+fn registers_critical_node_check(command: &Command) -> bool {
+    let mut checks = command.registrations().flat_map(|it| &it.checks);
+    checks.any(|check| check.service_id.is_none() && check.status == HealthStatus::Critical)
 }
 
 /// Returns whether to retry soon. Sync commands are idempotent, and a full disk or a missing leader

@@ -433,6 +433,17 @@ async fn primary_that_starts_after_maintenance_stays_in_it_after_a_leave() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn primary_is_not_healthy_before_its_node_checks_when_it_returns_after_a_leave() {
+    let mut machine = Machine::start(primary(web(1))).await;
+    machine.harness.agent.register_check(ttl_check("t", 600)).await.unwrap();
+    advance_time(seconds(3)).await;
+    machine.harness.agent.leave(true).await.unwrap();
+    machine.restart_now(1, |_| ()).await;
+    assert_eq!(machine.observe(5).await, "-----");
+    assert!(!machine.is_primary_held());
+}
+
+#[tokio::test(start_paused = true)]
 async fn return_after_a_leave_does_not_end_a_later_maintenance() {
     let mut machine = Machine::start(primary(web(1))).await;
     machine.set_probe(Critical, 0);
