@@ -130,9 +130,10 @@ impl Lifecycle {
     }
 
     /// Makes a new check share the grace of a primary that is starting, which ends at `end`. The
-    /// check keeps at least its own short grace, and so its threshold.
+    /// check keeps at least its own short grace, and so its threshold, but gets no second one after
+    /// the agent's start.
     pub(crate) fn share_grace(self, end: Now) -> Self {
-        Self { grace_end: end.max(self.trust_end), ..self }
+        Self { grace_end: end.max(self.trust_end), is_booting: false, ..self }
     }
 
     /// Returns the state after a run, and the status that the check takes, if any.

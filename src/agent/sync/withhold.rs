@@ -45,12 +45,10 @@ impl<'a> RegistrationFilter<'a> {
     /// before they pass, unless [`Self::plan_maintenance`] covers it.
     pub(super) fn is_withheld(&self, check: &LocalCheck) -> bool {
         let owner = check.definition.service_id.as_ref();
-        if check.awaits_first_result() {
-            // A critical check would make the standby that serves meanwhile wait for the primary.
-            return match owner {
-                Some(id) => self.is_returning_primary(id),
-                None => self.has_returning_primary && self.is_in_catalog(None),
-            };
+        let is_new = check.awaits_first_result() || check.life.phase == Phase::Added;
+        // A critical check would make the standby that serves meanwhile wait for the primary.
+        if is_new && owner.map_or(self.has_returning_primary, |id| self.is_returning_primary(id)) {
+            return true;
         }
         check.life.is_pending()
             && (self.find_awaited_check(owner).is_some() || self.is_in_catalog(owner))

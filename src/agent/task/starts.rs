@@ -41,6 +41,7 @@ impl AgentTask {
         states: &BTreeMap<CheckId, PersistedCheckState>,
     ) {
         let (guards, wall) = (find_primary_guards(&self.local), wall_time());
+        let mut added = Vec::new();
         for (id, check) in &self.local.checks.clone() {
             let (definition, mut life) = (&check.definition, check.life);
             let is_periodic = definition.probe.timing().is_some();
@@ -70,6 +71,19 @@ impl AgentTask {
                     None => StartEvent::Booted,
                 };
             self.start_check(id, event, guards.contains(&definition.service_id));
+            if is_periodic && event == StartEvent::Booted && check.status == Critical {
+                added.push((id.clone(), definition.service_id.clone()));
+            }
+        }
+        // A check without a stored result was added while its primary was starting.
+        let returning = find_returning_owners(&self.local);
+        for (id, owner) in added.iter().filter(|(_, owner)| guards.contains(owner)) {
+            if let Some(end) =
+                find_shared_grace(&returning, |it| guards.contains(it), owner.as_ref())
+            {
+                self.start_check(id, StartEvent::Added, true);
+                self.share_grace(id, end);
+            }
         }
     }
 
@@ -138,20 +152,22 @@ impl AgentTask {
                 self.start_check(&new.id, event, guards_primary);
                 continue;
             }
-            let grace_end = match owner {
-                Some(_) => returning.get(owner),
-                None => guards.iter().filter_map(|guard| returning.get(guard)).max(),
-            };
+            let grace_end = find_shared_grace(&returning, |it| guards.contains(it), id);
             // A critical check would make the standby that serves meanwhile wait for the primary.
             let is_away = is_primary && (grace_end.is_some() || is_in_maintenance(&after, id));
             let event = if is_away { StartEvent::MaintenanceEnded } else { event };
             self.start_check(&new.id, event, true);
-            if let Some((end, check)) = grace_end.zip(self.local.checks.get(&new.id)) {
-                let life = check.life.share_grace(*end);
-                local::set_lifecycle(&mut self.local, &new.id, life);
+            if let Some(end) = grace_end {
+                self.share_grace(&new.id, end);
             }
         }
         self.start_checks_after_maintenance(&ended);
+    }
+
+    fn share_grace(&mut self, id: &CheckId, end: Now) {
+        if let Some(life) = self.local.checks.get(id).map(|it| it.life.share_grace(end)) {
+            local::set_lifecycle(&mut self.local, id, life);
+        }
     }
 
     fn record_new_addresses(&mut self, before: &LocalView, now: Now) {
@@ -290,6 +306,18 @@ fn find_returning_owners(local: &LocalView) -> BTreeMap<Option<ServiceId>, Now> 
         *end = check.life.grace_end.max(*end);
     }
     owners
+}
+
+/// Returns the end of the grace that a new check of `owner` shares, if it guards a primary.
+fn find_shared_grace(
+    returning: &BTreeMap<Option<ServiceId>, Now>,
+    is_guard: impl Fn(&Option<ServiceId>) -> bool,
+    owner: Option<&ServiceId>,
+) -> Option<Now> {
+    match owner {
+        Some(_) => returning.get(&owner.cloned()).copied(),
+        None => returning.iter().filter(|(it, _)| is_guard(it)).map(|(_, end)| *end).max(),
+    }
 }
 
 /// A check that follows its instance within this time counts as part of the same registration.

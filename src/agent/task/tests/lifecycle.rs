@@ -444,6 +444,41 @@ async fn primary_is_not_healthy_before_its_node_checks_when_it_returns_after_a_l
 }
 
 #[tokio::test(start_paused = true)]
+async fn node_check_added_to_a_primary_that_starts_after_maintenance_survives_a_restart() {
+    for target in maintenance_targets() {
+        for check in [interval_check("new", 1), ttl_check("new", 600)] {
+            for leaves in [false, true] {
+                let case = format!("{target} {} {leaves}", check.probe.kind());
+                let mut machine = Machine::start(primary(web(1))).await;
+                let set_probes = |machine: &Machine, status| {
+                    machine.set_probe(status, 0);
+                    machine.harness.prober.set_result("new", status, "");
+                };
+                set_probes(&machine, Critical);
+                machine.cycle_maintenance(&target).await;
+                advance_time(seconds(2)).await;
+                machine.harness.agent.register_check(check.clone()).await.unwrap();
+                advance_time(seconds(12)).await;
+                if leaves {
+                    machine.harness.agent.leave(true).await.unwrap();
+                }
+                machine.restart_now(1, |_| ()).await;
+                set_probes(&machine, Critical);
+                advance_time(seconds(10)).await;
+                assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{case}");
+                set_probes(&machine, Passing);
+                if check.probe.ttl().is_some() {
+                    let agent = &machine.harness.agent;
+                    agent.update_ttl(&check.id, Passing, String::new()).await.unwrap();
+                }
+                advance_time(seconds(2)).await;
+                assert_eq!(machine.state(), '+', "{case}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn return_after_a_leave_does_not_end_a_later_maintenance() {
     let mut machine = Machine::start(primary(web(1))).await;
     machine.set_probe(Critical, 0);
