@@ -92,7 +92,8 @@ pub(crate) struct PersistedRun {
     /// The address and port of the check's instance. Versions before 0.16.0 omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) endpoint: Option<String>,
-    /// Whether the instance was still starting after maintenance. Versions before 0.17.0 omit it.
+    /// Whether the instance was still starting after maintenance, or was in this agent's maintenance,
+    /// whose end is stored before the results. Versions before 0.17.0 omit it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_returning: bool,
 }

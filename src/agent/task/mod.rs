@@ -360,7 +360,7 @@ impl AgentTask {
     /// in progress.
     fn start_persisting_check_states(&mut self, now: Now) {
         if self.states_write.as_ref().is_some_and(|write| !write.is_finished()) {
-            self.states_due = Some(now.after(STATES_WRITE_DELAY));
+            self.states_due = Some(now.after(STATES_RETRY_DELAY));
             return;
         }
         self.states_due = None;
@@ -530,6 +530,9 @@ async fn wait_for_aliased_node_change(waiter: &mut Option<TopicWaiter>) {
 
 /// Delay before a status change is persisted, so that one write covers many changes.
 const STATES_WRITE_DELAY: Duration = Duration::from_secs(1);
+
+/// How soon a due write of the check states is retried while another one is in progress.
+const STATES_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests;

@@ -50,6 +50,7 @@ impl AgentTask {
             // The result lies in the future if the clock was set back.
             let is_recent =
                 |at: Now| wall.since(at).max(at.since(wall)) <= result_lifetime(definition);
+            let is_away = is_in_local_maintenance(&self.local, definition.service_id.as_ref());
             let event =
                 match states.get(id).and_then(|it| it.last_run.as_ref()).filter(|_| is_periodic) {
                     Some(run)
@@ -59,14 +60,13 @@ impl AgentTask {
                     {
                         StartEvent::Moved
                     }
-                    Some(run) if is_recent(run.at) && run.boot_id == self.boot_id => {
+                    Some(run) if run.boot_id != self.boot_id => StartEvent::Expired,
+                    Some(run) if is_recent(run.at) && (!run.is_returning || is_away) => {
                         self.tracker.resume_last_result(id, run.at, run.streak);
                         continue;
                     }
                     // The instance stays in maintenance, so that a standby keeps serving.
-                    Some(run) if run.is_returning && run.boot_id == self.boot_id => {
-                        StartEvent::MaintenanceEnded
-                    }
+                    Some(run) if run.is_returning => StartEvent::MaintenanceEnded,
                     Some(_) => StartEvent::Expired,
                     None => StartEvent::Booted,
                 };
@@ -90,7 +90,8 @@ impl AgentTask {
     /// Returns the latest run of each periodic check, for persisting.
     pub(super) fn last_runs(&self) -> BTreeMap<CheckId, PersistedRun> {
         let runs = self.tracker.last_results().filter_map(|(id, at, streak)| {
-            let phase = self.local.checks.get(id)?.life.phase;
+            let check = self.local.checks.get(id)?;
+            let (phase, owner) = (check.life.phase, check.definition.service_id.as_ref());
             let at = match phase {
                 Phase::Settled => at,
                 Phase::Starting | Phase::Added => return None,
@@ -103,7 +104,8 @@ impl AgentTask {
                     boot_id: self.boot_id.clone(),
                     streak,
                     endpoint: self.endpoint_of(id),
-                    is_returning: phase == Phase::Returning,
+                    is_returning: phase == Phase::Returning
+                        || is_in_local_maintenance(&self.local, owner),
                 },
             ))
         });
@@ -131,6 +133,9 @@ impl AgentTask {
                 ended.extend(maintenance.map(|it| it.service_id.clone()));
                 continue;
             };
+            if old.is_none() && new.probe == Probe::Maintenance {
+                self.schedule_persisting_check_states(STATES_WRITE_DELAY);
+            }
             if old.is_some_and(|old| Arc::ptr_eq(old, new)) || !is_evaluated_by_agent(new) {
                 continue;
             }
@@ -246,7 +251,7 @@ impl AgentTask {
             self.tracker.resume_last_result(id, Now(0), ResultStreak::Empty);
         }
         self.tracker.restart(id, now);
-        // The end of maintenance is already stored, so a crash would now expose the old result.
+        // A crash would now expose the old result, if the cluster has stored the maintenance.
         let is_urgent = event == StartEvent::MaintenanceEnded;
         let delay = if is_urgent { Duration::ZERO } else { STATES_WRITE_DELAY };
         self.schedule_persisting_check_states(delay);
@@ -288,6 +293,10 @@ impl AgentTask {
 fn is_in_maintenance(local: &LocalView, service: Option<&ServiceId>) -> bool {
     maintenance_check_ids(service)
         .any(|id| local.checks.contains_key(&*id) || local.cluster_maintenance.contains_key(&*id))
+}
+
+fn is_in_local_maintenance(local: &LocalView, service: Option<&ServiceId>) -> bool {
+    maintenance_check_ids(service).any(|id| local.checks.contains_key(&*id))
 }
 
 fn find_failing_owners(local: &LocalView) -> CheckOwners {

@@ -533,6 +533,22 @@ async fn crash_just_after_maintenance_does_not_revive_the_old_result() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn result_that_was_stored_during_maintenance_does_not_apply_after_it() {
+    let mut machine = Machine::start(web(600)).await;
+    let (agent, path) = (&machine.harness.agent, machine.dir.path().join("agent/states.json"));
+    agent.set_service_maintenance(&service_id("web"), Some(String::new())).await.unwrap();
+    advance_time(seconds(2)).await;
+    let states = fs::read(&path).unwrap();
+    machine.set_probe(Critical, 0);
+    agent.set_service_maintenance(&service_id("web"), None).await.unwrap();
+    advance_time(seconds(2)).await;
+    fs::write(path, states).unwrap();
+    machine.restart_now(0, |_| ()).await;
+    machine.set_probe(Critical, 2);
+    assert_eq!(machine.observe(4).await, "mmmm");
+}
+
+#[tokio::test(start_paused = true)]
 async fn replacing_its_check_gives_a_primary_no_more_time_to_start() {
     let machine = Machine::start(primary(web(1))).await;
     machine.set_probe(Critical, 0);
