@@ -51,8 +51,11 @@ impl AgentTask {
             let is_recent =
                 |at: Now| wall.since(at).max(at.since(wall)) <= result_lifetime(definition);
             let is_away = is_in_local_maintenance(&self.local, definition.service_id.as_ref());
+            let guards_primary = guards.contains(&definition.service_id);
             let event =
                 match states.get(id).and_then(|it| it.last_run.as_ref()).filter(|_| is_periodic) {
+                    // A critical check would make the standby that serves wait for the primary.
+                    _ if is_periodic && is_away && guards_primary => StartEvent::MaintenanceEnded,
                     Some(run)
                         if definition.initial_status.is_none()
                             && run.endpoint.is_some()
@@ -70,7 +73,7 @@ impl AgentTask {
                     Some(_) => StartEvent::Expired,
                     None => StartEvent::Booted,
                 };
-            self.start_check(id, event, guards.contains(&definition.service_id));
+            self.start_check(id, event, guards_primary);
             if is_periodic && event == StartEvent::Booted && check.status == Critical {
                 added.push((id.clone(), definition.service_id.clone()));
             }

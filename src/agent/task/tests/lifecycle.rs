@@ -479,6 +479,24 @@ async fn node_check_added_to_a_primary_that_starts_after_maintenance_survives_a_
 }
 
 #[tokio::test(start_paused = true)]
+async fn standby_keeps_serving_if_the_agent_of_a_stopped_primary_restarts_during_maintenance() {
+    for leaves in [false, true] {
+        let mut machine = Machine::start(primary(web(1))).await;
+        machine.harness.agent.set_node_maintenance(Some(String::new())).await.unwrap();
+        advance_time(seconds(2)).await;
+        if leaves {
+            machine.harness.agent.leave(true).await.unwrap();
+        }
+        machine.restart_now(1, |_| ()).await;
+        machine.set_probe(Critical, 0);
+        advance_time(seconds(20)).await;
+        assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{leaves}");
+        advance_time(seconds(11)).await;
+        assert!(machine.is_standby_healthy() && machine.is_primary_held(), "{leaves}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn return_after_a_leave_does_not_end_a_later_maintenance() {
     let mut machine = Machine::start(primary(web(1))).await;
     machine.set_probe(Critical, 0);
