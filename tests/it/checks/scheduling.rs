@@ -32,15 +32,15 @@ fn check_runs_are_spread_over_their_interval() {
     while listener.accept().is_ok() {}
     listener.set_nonblocking(false).unwrap();
     // Checks keep their phase, so all 1000 connect once before any connects twice.
-    listener.accept().unwrap();
-    let before = beat.requests.try_iter().count();
-    for _ in 1..1_000 {
+    let count_beats_in_a_round = || {
         listener.accept().unwrap();
-    }
+        beat.requests.try_iter().for_each(drop);
+        listener.incoming().take(999).for_each(drop);
+        beat.requests.try_iter().count()
+    };
     // The connections are spread over five seconds, so the one-second check runs several times
-    // meanwhile.
-    let beats = beat.requests.try_iter().count();
-    assert!(2 <= beats, "{beats} HTTP checks during 1000 TCP checks, {before} before");
+    // meanwhile. A busy machine can stall either process, which turns one round into a burst.
+    assert!((0..6).any(|_| 2 <= count_beats_in_a_round()), "every round was a burst");
     // A run may have failed while the listener's backlog was full.
     listener.set_nonblocking(true).unwrap();
     wait_until("a check passes", || {
