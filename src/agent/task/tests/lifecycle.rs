@@ -390,44 +390,30 @@ async fn check_added_to_a_primary_that_starts_after_maintenance_causes_no_failov
 #[tokio::test(start_paused = true)]
 async fn primary_that_starts_after_maintenance_stays_in_it_when_its_agent_restarts() {
     for target in maintenance_targets() {
-        for result in [Passing, Critical] {
+        for (leaves, result) in
+            [(false, Passing), (false, Critical), (true, Passing), (true, Critical)]
+        {
+            let case = format!("{target} {leaves} {result}");
             let mut machine = Machine::start(primary(web(1))).await;
             machine.set_probe(Critical, 0);
             machine.cycle_maintenance(&target).await;
             advance_time(seconds(8)).await;
+            if leaves {
+                machine.harness.agent.leave(true).await.unwrap();
+            }
             machine.restart_now(1, |_| ()).await;
             machine.set_probe(Critical, 0);
-            assert_eq!(machine.observe(10).await, "mmmmmmmmmm", "{target}");
+            assert_eq!(machine.observe(10).await, "mmmmmmmmmm", "{case}");
+            assert!(machine.is_standby_healthy(), "{case}");
             let catalog = machine.harness.format_catalog();
-            assert!(!catalog.contains("check c critical"), "{target}: {catalog}");
+            assert!(!catalog.contains("check c critical"), "{case}: {catalog}");
             machine.set_probe(result, 0);
             advance_time(seconds(21)).await;
             let catalog = machine.harness.format_catalog();
-            assert!(catalog.contains(&format!("check c {result}")), "{target}: {catalog}");
-            assert_eq!(machine.state() == '+', result == Passing, "{target}: {catalog}");
-            assert!(machine.is_standby_healthy(), "{target}: the standby must not wait again");
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn primary_that_starts_after_maintenance_stays_in_it_after_a_leave() {
-    for target in maintenance_targets() {
-        for result in [Passing, Critical] {
-            let mut machine = Machine::start(primary(web(1))).await;
-            machine.set_probe(Critical, 0);
-            machine.cycle_maintenance(&target).await;
-            advance_time(seconds(8)).await;
-            machine.harness.agent.leave(true).await.unwrap();
-            machine.restart_now(1, |_| ()).await;
-            machine.set_probe(Critical, 0);
-            assert_eq!(machine.observe(10).await, "mmmmmmmmmm", "{target}");
-            assert!(machine.is_standby_healthy(), "{target}");
-            machine.set_probe(result, 0);
-            advance_time(seconds(21)).await;
-            assert_eq!(machine.state() == '+', result == Passing, "{target}");
-            assert_eq!(machine.is_primary_held(), result == Critical, "{target}");
-            assert!(machine.is_standby_healthy(), "{target}");
+            assert!(catalog.contains(&format!("check c {result}")), "{case}: {catalog}");
+            assert_eq!(machine.state() == '+', result == Passing, "{case}: {catalog}");
+            assert_eq!(machine.is_primary_held(), result == Critical, "{case}");
+            assert!(machine.is_standby_healthy(), "{case}: the standby must not wait again");
         }
     }
 }
