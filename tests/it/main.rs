@@ -32,6 +32,7 @@ mod transcript;
 
 mod cli;
 
+mod limits_page;
 mod manual;
 
 mod reloads;

@@ -7,11 +7,9 @@ use lictor_base::model::limits as max;
 use lictor_config::Config;
 use lictor_server::OpenFileBudget;
 
-use crate::help::manual::find_page;
-
 #[test]
 fn limits_page_matches_constants() {
-    let page = find_page("limits").expect("the page exists");
+    let page = include_str!("../../src/manual/limits.md");
     let mut rows: BTreeMap<&str, &str> = BTreeMap::new();
     for line in page.lines().filter_map(|line| line.strip_prefix("| ")) {
         let (label, rest) = line.split_once(" | ").expect("a row has three cells");

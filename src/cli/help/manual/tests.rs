@@ -7,8 +7,6 @@ use crate::client::CONNECTION_HEADING;
 use crate::command_tree;
 use crate::help::manual::{ALIASES, GROUPS, all_pages, find_page, topics};
 
-mod limits;
-
 #[test]
 fn every_page_is_listed_linked_and_well_formed() {
     let pages: Vec<_> = all_pages().collect();
