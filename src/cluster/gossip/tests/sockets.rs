@@ -135,8 +135,9 @@ async fn agents_join_and_detect_failure() {
 }
 
 #[tokio::test]
-async fn datagrams_use_the_socket_of_their_address_family() {
-    let Ok(ipv6) = UdpSocket::bind("[::1]:0").await else { return };
+#[ignore = "needs IPv6"]
+async fn datagrams_use_the_socket_of_their_address_family_on_ipv6_host() {
+    let ipv6 = UdpSocket::bind("[::1]:0").await.unwrap();
     let (ipv4, tcp) = bind_sockets().await;
     let addresses = [&ipv4, &ipv6].map(|socket| socket.local_addr().unwrap());
     for socket in [&ipv4, &ipv6] {
