@@ -18,7 +18,7 @@ pub enum ProxyUse {
 /// `tls`, it trusts no certificate: reading the system's takes longer than most requests.
 pub fn builder(tls: Option<ClientConfig>, proxy: ProxyUse) -> ClientBuilder {
     // This fails only if the provider is already installed.
-    _ = rustls::crypto::ring::default_provider().install_default();
+    _ = crate::tls::ring_provider().install_default();
     let builder = Client::builder().redirect(Policy::none());
     let builder = if proxy == ProxyUse::Never { builder.no_proxy() } else { builder };
     match tls {

@@ -25,7 +25,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("accept", &["model", "supervise"]),
     ("network", &[]),
     ("durable", &[]),
-    ("http_client", &[]),
+    ("http_client", &["tls"]),
     ("platform", &["model"]),
     ("fixture", &[]),
     ("acl", &["model"]),

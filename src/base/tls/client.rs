@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 
 use crate::tls::files::TlsIdentity;
-use crate::tls::{AnyCertVerifier, TlsError, trust};
+use crate::tls::{AnyCertVerifier, TlsError, ring_provider, trust};
 
 /// Determines which server certificates a client trusts.
 #[derive(Clone, Debug)]
@@ -30,7 +29,7 @@ pub fn client_config(
     roots: TrustRoots,
     identity: Option<TlsIdentity>,
 ) -> Result<ClientConfig, TlsError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(ring_provider());
     let verifier: Arc<dyn ServerCertVerifier> = match roots {
         TrustRoots::SkipVerify => Arc::new(AnyCertVerifier::default()),
         TrustRoots::System => trust::system_verifier(&[], Arc::clone(&provider))?,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rcgen::CertifiedKey;
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::server::NoClientAuth;
 use rustls::{ALL_VERSIONS, ClientConfig, ServerConfig, SupportedProtocolVersion, version};
@@ -15,7 +15,7 @@ use crate::tls::expiry::{self, CertificateExpiry};
 use crate::tls::health_checks::CheckTlsContext;
 use crate::tls::issued::{IssuanceSettings, IssuedState};
 use crate::tls::names::AnyNameVerifier;
-use crate::tls::{ServerCertNames, TlsError, TlsIdentity, files, trust};
+use crate::tls::{ServerCertNames, TlsError, TlsIdentity, files, ring_provider, trust};
 
 /// The rustls configuration for each kind of connection; `None` if that kind is not encrypted.
 #[derive(Clone, Default)]
@@ -170,7 +170,7 @@ pub(in crate::tls) fn rpc_server_verifier(
 
 /// Returns a crypto provider restricted to the configured cipher suites and key exchange groups.
 pub(in crate::tls) fn crypto_provider(files: &TlsFiles) -> Arc<CryptoProvider> {
-    let mut provider = ring::default_provider();
+    let mut provider = ring_provider();
     if !files.cipher_suites.is_empty() {
         // As in Consul, TLS 1.3 cipher suites are not configurable.
         provider.cipher_suites.retain(|suite| {

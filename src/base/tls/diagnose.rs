@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -18,7 +17,7 @@ use x509_parser::extensions::GeneralName;
 
 use crate::model::config::tls::TlsFiles;
 use crate::tls::names::AnyNameVerifier;
-use crate::tls::{AnyCertVerifier, TlsError, files, trust};
+use crate::tls::{AnyCertVerifier, TlsError, files, ring_provider, trust};
 
 /// The result of one diagnostic check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +54,7 @@ pub fn diagnose_local_certificate(files: &TlsFiles) -> Vec<TlsFinding> {
         Err(error) => return vec![TlsFinding::new("certificate", Err(error.to_string()))],
     };
     let mut findings = diagnose_certificate_chain(&identity.0, authorities, None);
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(ring_provider()))
         .with_safe_default_protocol_versions()
         .map(|builder| builder.with_root_certificates(RootCertStore::empty()))
         .and_then(|builder| builder.with_client_auth_cert(identity.0, identity.1));
@@ -79,7 +78,7 @@ pub async fn diagnose_peer_connection(
 ) -> Result<Vec<TlsFinding>, TlsError> {
     let authorities = files::load_ca_certificates(files)?;
     let recorder = Arc::new(AnyCertVerifier::default());
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(ring_provider()))
         .with_safe_default_protocol_versions()
         .map_err(TlsError::unusable)?
         .dangerous()
@@ -202,7 +201,7 @@ fn find_certificate_error(
 ) -> Option<CertificateError> {
     // Building the verifier fails if any CA certificate is invalid. In that case no issuer is
     // trusted.
-    let verifier = trust::server_verifier(authorities, Arc::new(ring::default_provider()));
+    let verifier = trust::server_verifier(authorities, Arc::new(ring_provider()));
     let Ok(verifier) = verifier else { return Some(CertificateError::UnknownIssuer) };
     let verifier: Arc<dyn ServerCertVerifier> =
         if name.is_some() { verifier } else { Arc::new(AnyNameVerifier(verifier)) };

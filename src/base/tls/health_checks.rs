@@ -13,7 +13,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use tokio::sync::OnceCell;
 
 use crate::model::config::tls::{TlsConfig, TlsFiles};
-use crate::tls::{AgentTls, TlsError, TlsIdentity, contexts, files, trust};
+use crate::tls::{AgentTls, TlsError, TlsIdentity, contexts, files, ring_provider, trust};
 
 impl AgentTls {
     /// Returns the TLS configuration for a health check's next connection.
@@ -125,7 +125,7 @@ impl ServerCertVerifier for SkipVerification {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = ring_provider().signature_verification_algorithms;
         let others = vec![SignatureScheme::ECDSA_NISTP521_SHA512, SignatureScheme::RSA_PKCS1_SHA1];
         [algorithms.supported_schemes(), others].concat()
     }

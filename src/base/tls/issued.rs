@@ -13,7 +13,6 @@ use std::sync::Arc;
 
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{ResolvesClientCert, Resumption};
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -28,7 +27,7 @@ use crate::model::time::Now;
 use crate::supervise::process::wall_time;
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::contexts::{self, TlsContexts, crypto_provider, protocol_versions};
-use crate::tls::{AgentTls, TlsError, files, trust};
+use crate::tls::{AgentTls, TlsError, files, ring_provider, trust};
 use crate::util::lock::lock;
 
 impl AgentTls {
@@ -46,7 +45,7 @@ impl AgentTls {
         let chain = chain.collect::<Result<Vec<_>, _>>().map_err(TlsError::unusable)?;
         let key = PrivateKeyDer::from_pem_slice(key.0.as_bytes())
             .map_err(|_| TlsError::unusable("the private key is invalid"))?;
-        let identity = CertifiedKey::from_der(chain, key, &ring::default_provider());
+        let identity = CertifiedKey::from_der(chain, key, &ring_provider());
         let identity = Some(Arc::new(identity.map_err(TlsError::unusable)?));
         let mut state = lock(&self.0.issued);
         let issued_roots = certificate.roots.clone();
@@ -115,7 +114,7 @@ pub(in crate::tls) struct IssuanceSettings {
 impl IssuanceSettings {
     pub(in crate::tls) fn load(config: &TlsConfig) -> Result<Self, TlsError> {
         let rpc_identity = files::load_configured_certificate_and_key(&config.rpc)?
-            .map(|(chain, key)| CertifiedKey::from_der(chain, key, &ring::default_provider()))
+            .map(|(chain, key)| CertifiedKey::from_der(chain, key, &ring_provider()))
             .transpose()
             .map_err(|error| contexts::key_mismatch_error(&config.rpc, &error))?;
         Ok(Self {

@@ -13,6 +13,8 @@
 
 mod error;
 
+mod provider;
+
 mod files;
 
 mod contexts;
@@ -64,6 +66,7 @@ pub use self::error::TlsError;
 pub use self::files::{TlsIdentity, read_ca_certificates, read_certificate_and_key};
 use self::issued::IssuedState;
 pub use self::names::{AnyCertVerifier, ServerCertNames};
+pub use self::provider::ring_provider;
 use crate::model::cluster::enrolment::Digest;
 use crate::model::config::tls::TlsConfig;
 use crate::model::name::Datacenter;

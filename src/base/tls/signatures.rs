@@ -2,10 +2,12 @@
 
 use std::sync::LazyLock;
 
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::WebPkiSupportedAlgorithms;
+
+use crate::tls::ring_provider;
 
 pub(super) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> =
-    LazyLock::new(|| ring::default_provider().signature_verification_algorithms);
+    LazyLock::new(|| ring_provider().signature_verification_algorithms);
 
 /// Implements the signature methods of `ServerCertVerifier` or `ClientCertVerifier`.
 macro_rules! verify_signatures_with_ring {

@@ -58,6 +58,7 @@ fn block_on<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
 fn http_client() -> io::Result<reqwest::Client> {
     // reqwest needs a crypto provider even for plain HTTP. The error only means that one is already
     // installed.
+    #[expect(deprecated, reason = "reqwest needs a provider, although these requests use no TLS")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     reqwest::Client::builder()
         .no_proxy()

@@ -85,7 +85,7 @@ const FAKE_SYSTEMCTL_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fix
 
 fn tls_acceptor() -> TlsAcceptor {
     let certificate = CertificateDer::from_pem_file(CERTIFICATE).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(lictor_base::tls::ring_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -30,7 +30,7 @@ impl HttpTarget {
         let decode = |text| STANDARD.decode(text).unwrap();
         let certificate = CertificateDer::from(decode(CERTIFICATE));
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(decode(KEY)));
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(lictor_base::tls::ring_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

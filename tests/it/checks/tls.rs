@@ -190,7 +190,7 @@ impl TestCa {
 
     /// Starts an HTTPS server, which requires a client certificate if `client_ca` is set.
     fn serve(&self, client_ca: Option<&Self>) -> SocketAddr {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(lictor_base::tls::ring_provider());
         let clients = client_ca.map_or_else(WebPkiClientVerifier::no_client_auth, |ca| {
             let mut roots = RootCertStore::empty();
             roots.add(ca.0.der().clone()).unwrap();

@@ -128,7 +128,7 @@ fn tls_acceptor(protocols: &[&[u8]]) -> TlsAcceptor {
     let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/tls/probe.example");
     let certificate = CertificateDer::from_pem_file(format!("{dir}.pem")).unwrap();
     let key = PrivateKeyDer::from_pem_file(format!("{dir}.key")).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(lictor_base::tls::ring_provider());
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
