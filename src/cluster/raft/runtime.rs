@@ -4,7 +4,7 @@
 use std::any::TypeId;
 use std::time::Duration;
 
-use lictor_base::supervise::process::SimProcess;
+use lictor_base::supervise::process::{SimProcess, in_current_sim_process};
 use openraft::errors::{Fatal, Infallible};
 use openraft::{AsyncRuntime, OptionalSend};
 use openraft_rt_tokio::TokioRuntime;
@@ -40,13 +40,12 @@ impl AsyncRuntime for RaftRuntime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match SimProcess::current() {
-            Some(process) => TokioRuntime::spawn(process.run(future)),
-            None if TypeId::of::<T::Output>() == TypeId::of::<CoreOutput>() => {
-                TokioRuntime::spawn(measure_core_saturation(future))
-            }
-            None => TokioRuntime::spawn(future),
+        let is_core = TypeId::of::<T::Output>() == TypeId::of::<CoreOutput>();
+        let mut task = in_current_sim_process(future);
+        if is_core && SimProcess::current().is_none() {
+            task = measure_core_saturation(task);
         }
+        TokioRuntime::spawn(task)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use lictor_state::catalog::apply::CommandMetricNames;
 use metrics::Histogram;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -47,17 +48,16 @@ impl SaturationMeter {
 }
 
 /// Runs openraft's core task, and records the share of time that is spent polling it.
-pub(in crate::raft) fn measure_core_saturation<F: Future>(
-    task: F,
-) -> impl Future<Output = F::Output> {
-    let mut task = Box::pin(task);
+pub(in crate::raft) fn measure_core_saturation<T: 'static>(
+    mut task: BoxFuture<'static, T>,
+) -> BoxFuture<'static, T> {
     let mut meter = SaturationMeter::new("consul.raft.thread.main.saturation");
-    poll_fn(move |context| {
+    Box::pin(poll_fn(move |context| {
         let started = Instant::now();
         let poll = task.as_mut().poll(context);
         meter.record_busy_since(started);
         poll
-    })
+    }))
 }
 
 /// Records the time that a follower takes to handle an `AppendEntries` request or a heartbeat.

@@ -14,7 +14,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use fastrand::Rng;
-use futures_util::future::Either;
+use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -136,26 +136,32 @@ pub fn new_rng() -> Rng {
     SimProcess::current().map_or_else(Rng::new, |process| Rng::with_seed(process.random_u64()))
 }
 
-/// In the simulator, makes `task` part of the calling simulated process, so that it is suspended
-/// and killed with that process. Outside the simulator, returns `task` unchanged.
-pub fn in_current_sim_process<F>(task: F) -> Either<ProcessFuture<'static, F::Output>, F>
-where
-    F: Future + Send + 'static,
-{
+/// Prepares `task` for spawning. In the simulator, it becomes part of the calling simulated process,
+/// so that it is suspended and killed with that process.
+///
+/// The result is boxed, because each type of future would get its own copy of Tokio's task code.
+pub fn in_current_sim_process<T: 'static>(
+    task: impl Future<Output = T> + Send + 'static,
+) -> BoxFuture<'static, T> {
     match SimProcess::current() {
-        Some(process) => Either::Left(process.run(task)),
-        None => Either::Right(task),
+        Some(process) => Box::pin(process.run(task)),
+        None => Box::pin(task),
     }
 }
 
 /// Runs `work` on Tokio's blocking pool. In a simulated process it runs as a task instead, because
 /// threads finish in a nondeterministic order.
-#[expect(clippy::disallowed_methods, reason = "the caller awaits the returned handle")]
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> JoinHandle<T> {
+    spawn_blocking_boxed(Box::new(work))
+}
+
+/// Closures with the same result type share this function's copy of Tokio's task code.
+#[expect(clippy::disallowed_methods, reason = "the caller awaits the returned handle")]
+fn spawn_blocking_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
     match SimProcess::current() {
-        Some(process) => tokio::spawn(process.run(async { work() })),
+        Some(process) => tokio::spawn(process.run(async { work() }).boxed()),
         None => tokio::task::spawn_blocking(work),
     }
 }
