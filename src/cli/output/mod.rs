@@ -229,7 +229,10 @@ impl OutputStream {
 /// Returns a copy of `data` in which all strings are escaped for a terminal.
 fn escape_strings<T: Serialize + DeserializeOwned>(data: &T) -> Result<T, CliError> {
     let escaped = serde_json::to_value(data).map(escape_json_strings);
-    escaped.and_then(serde_json::from_value).map_err(|error| CliError::Output(error.into()))
+    // Responses are decoded from bytes too. `from_value` would generate a second decoder for `T`.
+    escaped
+        .and_then(|value| serde_json::from_slice(value.to_string().as_bytes()))
+        .map_err(|error| CliError::Output(error.into()))
 }
 
 /// Progress lines are padded to this width, which exceeds the longest of them.

@@ -39,13 +39,10 @@ pub(super) fn run(
         request = request.with_param("dnssec", None);
     }
     let body = client.fetch(&request)?;
-    let found: Value = decode_json(ERROR_CONTEXT, &body)?;
     if flags.format == Some(OutputFormat::Json) {
-        return output.print_json(&found);
+        return output.print_json(&decode_json::<Value>(ERROR_CONTEXT, &body)?);
     }
-    let explanation: DnsExplanation = serde_json::from_value(found).map_err(|error| {
-        CliError::InvalidResponse { context: ERROR_CONTEXT.to_owned(), reason: error.to_string() }
-    })?;
+    let explanation: DnsExplanation = decode_json(ERROR_CONTEXT, &body)?;
     output.render_and_print_escaped(&explanation, render_explanation)
 }
 
