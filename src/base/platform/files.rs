@@ -44,8 +44,9 @@ pub fn disk_usage(path: &Path) -> nix::Result<DiskUsage> {
 /// # Errors
 /// Returns an error if no temporary file can be created.
 pub fn create_anonymous_file() -> io::Result<File> {
+    // rustix makes the system call itself. nix calls a function that glibc lacks before 2.27.
     #[cfg(target_os = "linux")]
-    if let Ok(fd) = nix::sys::memfd::memfd_create("lictor", nix::sys::memfd::MFdFlags::empty()) {
+    if let Ok(fd) = rustix::fs::memfd_create("lictor", rustix::fs::MemfdFlags::empty()) {
         return Ok(File::from(fd));
     }
     tempfile::tempfile()
