@@ -23,6 +23,8 @@ pub(crate) enum RequestKind {
     Stale,
     /// Register a service instance and its check in the catalog.
     Register,
+    /// Read the health of the service `web`.
+    Health,
 }
 
 /// Measures the servers one at a time and prints a table of rates. `cluster.py` parses this output.
@@ -61,6 +63,7 @@ fn measure_rate(
         }
         RequestKind::Get => encode_request("GET", KEY, ""),
         RequestKind::Stale => encode_request("GET", &format!("{KEY}?stale"), ""),
+        RequestKind::Health => encode_request("GET", "/v1/health/service/web", ""),
         RequestKind::Register => {
             encode_request("PUT", "/v1/catalog/register", &instance_json(number, run))
         }
