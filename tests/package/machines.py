@@ -37,7 +37,7 @@ def wait_until(what, condition):
     return result
 
 
-def isolate(archive=CLEAN_ROOT, packages=()):
+def isolate(archive=CLEAN_ROOT, packages=(), suite=SUITE):
     """Runs this program again in its own namespaces, and returns only there.
 
     Creates `archive`, a root with these additional Debian packages, unless it exists.
@@ -52,7 +52,7 @@ def isolate(archive=CLEAN_ROOT, packages=()):
         archive.parent.mkdir(parents=True, exist_ok=True)
         partial = archive.with_name(f"partial-{archive.name}")
         include = ",".join(["--include=systemd-sysv,dbus", *packages])
-        run("mmdebstrap", "--variant=apt", include, '--aptopt=Acquire::Retries "5"', SUITE, partial)
+        run("mmdebstrap", "--variant=apt", include, '--aptopt=Acquire::Retries "5"', suite, partial)
         partial.rename(archive)
     # Control groups outlive namespaces: those of the machines go below one that this process removes.
     own = Path("/proc/self/cgroup").read_text().splitlines()[-1].removeprefix("0::/")
