@@ -110,7 +110,7 @@ impl Host for SystemHost {
         options: RaftOptions,
         publisher: ViewPublisher,
     ) -> BoxFuture<'_, Result<RaftNode, RaftNodeError>> {
-        Box::pin(raft::start(options, publisher))
+        raft::start(options, publisher)
     }
 
     fn attach(

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::BoxFuture;
 use futures_util::future::OptionFuture;
 use futures_util::stream::FuturesUnordered;
 use lictor_base::http_client::{BodyError, BodyReader};
@@ -37,30 +38,35 @@ use crate::probe::engine::{
 impl ContainerFeed {
     /// Follows the engine until `stop` is cancelled. Returns after the first comparison or failure,
     /// so that a restarted agent does not deregister running containers with its first sync.
-    pub async fn start(
+    ///
+    /// The future is boxed, so that the engine's client is compiled only in this crate.
+    #[must_use]
+    pub fn start(
         config: ContainerConfig,
         node: NodeName,
         node_address: IpAddr,
         stop: CancellationToken,
-    ) -> Self {
-        let (lists, mut receiver) = watch::channel(None);
-        let mut watcher = EngineWatcher {
-            context: LabelContext { config, node, node_address, engine: EngineKind::Docker },
-            inventory: ContainerInventory::default(),
-            clock: AgentClock::start(),
-            lists,
-            outage: EngineOutage::default(),
-        };
-        let mut supervisor = TaskSupervisor::new("containers", &stop);
-        let mut task = JoinSet::new();
-        task.spawn(async move {
-            let supervised =
-                async { while supervisor.run_and_back_off_on_panic(watcher.run()).await {} };
-            Box::pin(stop.run_until_cancelled(supervised)).await;
-        });
-        // A hung engine must not keep the agent from starting.
-        let _ = timeout(STARTUP_WAIT_MAX, receiver.wait_for(Option::is_some)).await;
-        Self { lists: Some(receiver), _watcher: Arc::new(task) }
+    ) -> BoxFuture<'static, Self> {
+        Box::pin(async move {
+            let (lists, mut receiver) = watch::channel(None);
+            let mut watcher = EngineWatcher {
+                context: LabelContext { config, node, node_address, engine: EngineKind::Docker },
+                inventory: ContainerInventory::default(),
+                clock: AgentClock::start(),
+                lists,
+                outage: EngineOutage::default(),
+            };
+            let mut supervisor = TaskSupervisor::new("containers", &stop);
+            let mut task = JoinSet::new();
+            task.spawn(async move {
+                let supervised =
+                    async { while supervisor.run_and_back_off_on_panic(watcher.run()).await {} };
+                Box::pin(stop.run_until_cancelled(supervised)).await;
+            });
+            // A hung engine must not keep the agent from starting.
+            let _ = timeout(STARTUP_WAIT_MAX, receiver.wait_for(Option::is_some)).await;
+            Self { lists: Some(receiver), _watcher: Arc::new(task) }
+        })
     }
 }
 

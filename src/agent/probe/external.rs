@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use futures_util::future::BoxFuture;
 use lictor_base::model::check::ExternalCheckDefinition;
 use lictor_base::model::external::ProbeNetworks;
 use lictor_base::model::health::HealthStatus;
@@ -42,26 +43,30 @@ impl ExternalProber {
     }
 
     /// Returns `None` unless the definition has an HTTP, TCP or gRPC target, or if a host name lookup
-    /// could not start.
-    pub async fn run(
-        &self,
-        id: &CheckId,
-        definition: &ExternalCheckDefinition,
+    /// could not start. The future is boxed, so that the probes are compiled only in this crate.
+    #[must_use]
+    pub fn run<'a>(
+        &'a self,
+        id: &'a CheckId,
+        definition: &'a ExternalCheckDefinition,
         networks: ProbeNetworks,
-    ) -> Option<ExternalResult> {
-        let guard = Arc::new(TargetGuard { networks, refused: OnceLock::new() });
-        let mut connector = self.0.clone();
-        connector.resolver.guard = Some(Arc::clone(&guard));
-        let prober = NetworkProber::with_connector("", "", connector);
-        let result = prober.shared.run(id, &definition.to_probe()?, CHECK_OUTPUT_BYTES_MAX).await?;
-        Some(match guard.refused.get() {
-            None => ExternalResult { status: Some(result.status), output: result.output },
-            Some(target) => ExternalResult {
-                status: None,
-                output: format!(
-                    "{NOT_CHECKED_PREFIX}{target} is outside `external_checks.allowed_networks`"
-                ),
-            },
+    ) -> BoxFuture<'a, Option<ExternalResult>> {
+        Box::pin(async move {
+            let guard = Arc::new(TargetGuard { networks, refused: OnceLock::new() });
+            let mut connector = self.0.clone();
+            connector.resolver.guard = Some(Arc::clone(&guard));
+            let prober = NetworkProber::with_connector("", "", connector);
+            let result =
+                prober.shared.run(id, &definition.to_probe()?, CHECK_OUTPUT_BYTES_MAX).await?;
+            Some(match guard.refused.get() {
+                None => ExternalResult { status: Some(result.status), output: result.output },
+                Some(target) => ExternalResult {
+                    status: None,
+                    output: format!(
+                        "{NOT_CHECKED_PREFIX}{target} is outside `external_checks.allowed_networks`"
+                    ),
+                },
+            })
         })
     }
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use lictor_base::model::definition::{CheckDefinition, InheritedState, TtlReport};
 use lictor_base::model::name::CheckId;
@@ -25,48 +26,52 @@ pub fn is_first_start(data_dir: &Path) -> bool {
 }
 
 /// Persists the services and checks taken over from a Consul agent as if they had been registered
-/// through the API. The import is atomic, even across a crash.
+/// through the API. The import is atomic, even across a crash. The future is boxed, so that the
+/// probes are compiled only in this crate.
 ///
 /// # Errors
 /// Returns `AgentError::Storage` if the data directory cannot be written.
-pub async fn import_consul_state(
-    data_dir: &Path,
-    options: &AgentOptions,
-    files: &FileDefinitions,
+#[must_use]
+pub fn import_consul_state<'a>(
+    data_dir: &'a Path,
+    options: &'a AgentOptions,
+    files: &'a FileDefinitions,
     inheritance: InheritedState,
-) -> Result<(), AgentError> {
-    let InheritedState { services, checks, reports } = inheritance;
-    let mut check_states = run_checks_for_initial_status(options, files, &checks).await;
-    for TtlReport { check, status, output, expires_at: until } in reports {
-        check_states.entry(check).or_insert(PersistedCheckState {
-            status,
-            output,
-            until: Some(until),
-            has_passed_before: false,
-            awaits_first_result: false,
-            last_run: None,
-        });
-    }
-    let staging_dir = data_dir.join(ROOT_DIR).with_extension("new");
-    // Remove the temporary directory that an interrupted earlier import may have left behind. It
-    // normally does not exist, so ignore errors.
-    let _ = fs_err::remove_dir_all(&staging_dir);
-    disk::clean_and_list_definition_files(&definitions_dir(&staging_dir))?;
-    let mut writes = vec![FileWrite {
-        path: check_states_file_in(&staging_dir),
-        bytes: Some(encode_versioned_json(check_states)?),
-    }];
-    let all = services
-        .iter()
-        .map(PersistedDefinition::Service)
-        .chain(checks.iter().map(PersistedDefinition::Check));
-    for (number, definition) in (1..).zip(all) {
-        let path = definition_file(&definitions_dir(&staging_dir), number);
-        writes.push(FileWrite { path, bytes: Some(encode_versioned_json(definition)?) });
-    }
-    apply_writes(writes).await?;
-    fs_err::rename(staging_dir, data_dir.join(ROOT_DIR)).map_err(disk::storage_error)?;
-    fs_err::File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(disk::storage_error)
+) -> BoxFuture<'a, Result<(), AgentError>> {
+    Box::pin(async move {
+        let InheritedState { services, checks, reports } = inheritance;
+        let mut check_states = run_checks_for_initial_status(options, files, &checks).await;
+        for TtlReport { check, status, output, expires_at: until } in reports {
+            check_states.entry(check).or_insert(PersistedCheckState {
+                status,
+                output,
+                until: Some(until),
+                has_passed_before: false,
+                awaits_first_result: false,
+                last_run: None,
+            });
+        }
+        let staging_dir = data_dir.join(ROOT_DIR).with_extension("new");
+        // Remove the temporary directory that an interrupted earlier import may have left behind. It
+        // normally does not exist, so ignore errors.
+        let _ = fs_err::remove_dir_all(&staging_dir);
+        disk::clean_and_list_definition_files(&definitions_dir(&staging_dir))?;
+        let mut writes = vec![FileWrite {
+            path: check_states_file_in(&staging_dir),
+            bytes: Some(encode_versioned_json(check_states)?),
+        }];
+        let all = services
+            .iter()
+            .map(PersistedDefinition::Service)
+            .chain(checks.iter().map(PersistedDefinition::Check));
+        for (number, definition) in (1..).zip(all) {
+            let path = definition_file(&definitions_dir(&staging_dir), number);
+            writes.push(FileWrite { path, bytes: Some(encode_versioned_json(definition)?) });
+        }
+        apply_writes(writes).await?;
+        fs_err::rename(staging_dir, data_dir.join(ROOT_DIR)).map_err(disk::storage_error)?;
+        fs_err::File::open(data_dir).and_then(|dir| dir.sync_all()).map_err(disk::storage_error)
+    })
 }
 
 /// Runs each periodic check once to obtain its initial state, before anything is synced to the

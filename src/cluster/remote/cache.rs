@@ -431,7 +431,7 @@ impl CatalogCache {
                 call_timeout,
             )
             .await?;
-        let answer = decode_message::<SubscribeResponse>(&body)?;
+        let answer = SubscribeResponse::decode(&body)?;
         if answer.is_behind || answer.age.is_some() {
             self.shared.route.fail_over(server);
         }

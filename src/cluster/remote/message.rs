@@ -75,6 +75,13 @@ pub(super) struct SubscribeResponse {
     pub(super) has_baseline: Option<bool>,
 }
 
+impl SubscribeResponse {
+    /// Not generic, so that the server crate does not compile the catalog's decoders again.
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, RpcError> {
+        decode_message(bytes)
+    }
+}
+
 /// Serializes the body of an RPC request or response.
 pub fn encode_message<T: Serialize>(message: &T) -> Bytes {
     match rmp_serde::to_vec_named(message) {

@@ -49,6 +49,13 @@ struct ClientRequest {
     author: Author,
 }
 
+impl ClientRequest {
+    /// Not generic, so that the server crate does not compile the decoder of `Command` again.
+    fn decode(bytes: &[u8]) -> Result<Self, RpcError> {
+        decode_message(bytes)
+    }
+}
+
 #[derive(Debug, Serialize, Deserialize)]
 enum ClientRequestKind {
     Write(Box<Command>),
@@ -264,7 +271,7 @@ pub async fn handle_client_request(
     reader: &ViewReader,
     body: &[u8],
 ) -> Result<Bytes, RpcError> {
-    let ClientRequest { principal, kind, author } = decode_message(body)?;
+    let ClientRequest { principal, kind, author } = ClientRequest::decode(body)?;
     let principal = Principal::from(&principal);
     let result = match kind {
         ClientRequestKind::Write(command) if *command == Command::Unknown => {

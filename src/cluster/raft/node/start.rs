@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 use arc_swap::ArcSwap;
+use futures_util::future::BoxFuture;
 use lictor_base::util::error_chain::causes;
 use lictor_state::cluster::SessionRenewals;
 use lictor_state::publish::ViewPublisher;
@@ -44,20 +45,27 @@ use crate::raft::types::PeerNode;
 /// When this returns, a sole voter is the leader and has published all acknowledged writes. In a
 /// multi-server cluster, the catalog is published once it has caught up with a leader.
 ///
+/// The future is boxed, because the caller's crate would otherwise compile all of openraft again.
+///
 /// # Errors
 /// Returns an error if the data dir is corrupt or has lost acknowledged data.
-pub async fn start(
+#[must_use]
+pub fn start(
     mut options: RaftOptions,
     publisher: ViewPublisher,
-) -> Result<RaftNode, RaftNodeError> {
-    let data_dir = options.data_dir.take();
-    let path = data_dir.as_ref().map(|data_dir| data_dir.path().to_owned());
-    let health = Arc::new(DiskHealth::new(path, FREE_BYTES_MIN));
-    let storage = match data_dir {
-        None => create_memory_storage(&health),
-        Some(data_dir) => open_storage_async(apply_peers_file(data_dir).await?, &health).await?,
-    };
-    Box::pin(start_with_storage(options, publisher, health, storage)).await
+) -> BoxFuture<'static, Result<RaftNode, RaftNodeError>> {
+    Box::pin(async move {
+        let data_dir = options.data_dir.take();
+        let path = data_dir.as_ref().map(|data_dir| data_dir.path().to_owned());
+        let health = Arc::new(DiskHealth::new(path, FREE_BYTES_MIN));
+        let storage = match data_dir {
+            None => create_memory_storage(&health),
+            Some(data_dir) => {
+                open_storage_async(apply_peers_file(data_dir).await?, &health).await?
+            }
+        };
+        Box::pin(start_with_storage(options, publisher, health, storage)).await
+    })
 }
 
 /// The opened storage that openraft needs in order to start.
