@@ -23,10 +23,12 @@ pub(super) fn send_and_read(address: SocketAddr, request: &[u8]) -> Result<Parse
 }
 
 async fn exchange(address: SocketAddr, request: &str) -> Result<ParsedResponse, Box<dyn Error>> {
-    let mut config = ClientConfig::builder()
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertVerifier::default()))
-        .with_no_client_auth();
+    let mut config =
+        ClientConfig::builder_with_provider(Arc::new(lictor_base::tls::ring_provider()))
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(AnyCertVerifier::default()))
+            .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
