@@ -9,7 +9,7 @@ FROM ${BUILDER} AS build
 WORKDIR /src
 COPY . .
 RUN if [ ! -f lictor ]; then \
-      cargo build --locked --profile dist --bin lictor && strip -o lictor target/dist/lictor && rm -r target; \
+      cargo build --locked --profile dist --bin lictor && mv target/dist/lictor . && rm -r target; \
     fi
 
 FROM ${BASE}
