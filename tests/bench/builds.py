@@ -11,17 +11,12 @@ import argparse
 import contextlib
 import statistics
 import subprocess
-import sys
 import tempfile
 from collections import defaultdict
-from pathlib import Path
 
-from cluster import transact
+from cluster import Cluster, transact
 from report import format_number, print_table
 from single_server import format_ratio
-
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "cluster"))
-from servers import Cluster  # noqa: E402
 
 HTTP_REQUESTS = {"key reads": "get", "health reads": "health", "key writes": "put", "registrations": "register"}
 

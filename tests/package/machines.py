@@ -6,6 +6,7 @@ removes their network and their disks, which are in memory.
 
 import os
 import platform
+import re
 import signal
 import subprocess
 import sys
@@ -35,6 +36,13 @@ def wait_until(what, condition):
         assert time.monotonic() < deadline, f"waited a minute until {what}"
         time.sleep(0.1)
     return result
+
+
+def find_block(part, *pages):
+    """Returns the only shell block in these pages of the manual that contains `part`."""
+    text = "".join(page.read_text() for page in pages)
+    (block,) = [block for block in re.findall(r"```sh\n(.*?)```", text, re.S) if part in block]
+    return block
 
 
 def isolate(archive=CLEAN_ROOT, packages=(), suite=SUITE):
