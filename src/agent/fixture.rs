@@ -139,6 +139,7 @@ pub(crate) fn format_catalog(view: &View, node: &str) -> String {
 /// views.
 pub(crate) struct FakeCluster {
     state: Mutex<(Catalog, ViewPublisher)>,
+    started: Instant,
     pub(crate) has_leader: AtomicBool,
     /// The commands applied so far, in order.
     pub(crate) applied: Mutex<Vec<Command>>,
@@ -168,6 +169,7 @@ impl FakeCluster {
         publisher.publish_and_wake_all(View::new(Catalog::default()));
         let cluster = Self {
             state: Mutex::new((Catalog::default(), publisher)),
+            started: Instant::now(),
             has_leader: AtomicBool::new(true),
             applied: Mutex::default(),
             should_panic: AtomicBool::new(false),
@@ -187,11 +189,15 @@ impl FakeCluster {
         let mut state = self.state.lock().unwrap();
         let (catalog, publisher) = &mut *state;
         let revision = Revision(catalog.table_revisions().applied.0 + 1);
-        let (reply, changes) = apply::apply(catalog, revision, Now(0), &command);
+        let (reply, changes) = apply::apply(catalog, revision, self.now(), &command);
         publisher.publish_changes(View::new(catalog.clone()), &changes);
         publisher.queue_version(CatalogVersion::after_command(catalog, &changes, None));
         self.applied.lock().unwrap().push(command);
         reply
+    }
+
+    pub(crate) fn now(&self) -> Now {
+        Now(0).after(self.started.elapsed())
     }
 
     pub(crate) fn catalog(&self) -> Catalog {

@@ -2,6 +2,8 @@ mod persistence;
 
 mod panics;
 
+mod machine;
+
 mod lifecycle;
 
 mod selection_fields;
