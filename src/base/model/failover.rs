@@ -24,7 +24,7 @@ pub struct ReportedInstance {
     pub node: NodeName,
     #[serde(rename = "ServiceID")]
     pub service_id: ServiceId,
-    /// `None` for a held instance that is not registered.
+    /// `None` for an instance that is not registered.
     pub priority: Option<Priority>,
     pub role: FailoverRole,
 }

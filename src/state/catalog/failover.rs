@@ -215,8 +215,11 @@ impl Catalog {
     ) -> FailoverReport {
         let healthy = self.instances_by_key(name).filter(|(_, it)| it.is_healthy());
         let best = healthy.map(|(_, it)| it.service.priority).min();
-        let mut roles: BTreeMap<_, _> =
-            record.replaced.keys().map(|key| (key, (None, FailoverRole::Held))).collect();
+        // A primary whose agent has left is not registered, but a script may ask about it.
+        let awaited = record.serving.keys().filter(|_| self.services.contains_key(name));
+        let mut roles: BTreeMap<_, _> = (awaited.map(|key| (key, (None, FailoverRole::Failing))))
+            .chain(record.replaced.keys().map(|key| (key, (None, FailoverRole::Held))))
+            .collect();
         for (key, instance) in self.instances_by_key(name) {
             let priority = Some(instance.service.priority);
             let role = match () {
