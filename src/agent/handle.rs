@@ -9,7 +9,7 @@ use arc_swap::ArcSwap;
 use lictor_base::model::cluster::event::UserEvent;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::limits::AGENT_CALLS_MAX;
+use lictor_base::model::limits::{AGENT_CALLS_MAX, OLD_RESULT_TIME};
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::{Author, ChangeHistory, ChangeSource};
@@ -416,9 +416,14 @@ impl Agent {
         let runs = self.wait_while(&changed, |it| {
             !it.life.has_run && (it.life.is_pending() || it.awaits_first_result())
         });
+        let is_moved = |it: &Arc<LocalCheck>| it.life.phase == Phase::Moved;
+        let has_move = changed.iter().any(|id| after.checks.get(*id).is_some_and(is_moved));
+        let wait_max = if has_move { OLD_RESULT_TIME } else { wait_max };
         // A timeout is not an error: the result of a slow check is synced when it arrives.
         let _ = tokio::time::timeout(wait_max, runs).await;
-        let new_addresses = self.wait_while(&changed, |it| it.life.phase == Phase::Moved);
+        let new_addresses = self.wait_while(&changed, |it| {
+            it.life.phase == Phase::Moved && it.status == HealthStatus::Critical
+        });
         let _ = tokio::time::timeout(CATALOG_WAIT_MAX, new_addresses).await;
         *self.generation.borrow()
     }

@@ -245,9 +245,9 @@ impl LocalCheck {
     #[must_use]
     pub fn effective_status(&self) -> HealthStatus {
         match self.life.phase {
-            Phase::Settled | Phase::Starting => self.status,
+            Phase::Settled | Phase::Starting | Phase::Moved => self.status,
             Phase::Added => HealthStatus::Passing,
-            Phase::Moved | Phase::Returning | Phase::Unknown => HealthStatus::Critical,
+            Phase::Returning | Phase::Unknown => HealthStatus::Critical,
         }
     }
 

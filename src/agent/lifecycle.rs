@@ -11,6 +11,7 @@
 //! | `Changed` | `Starting` | the old result | an interval, with a threshold or a primary |
 //! | `Booted` | `Unknown` | the old result, if any | none |
 //! | `Added` | `Added` | no such check | an interval, with a threshold or a primary |
+//! | `MovedWhileHealthy` | `Moved` | the old address, for one run; then as for `New` | 30 s |
 //! | `Moved` | `Moved` | the old address, for a second; then as for `New` | 30 s |
 //! | `New` | `Starting` | a critical check without a result | 30 s |
 //!
@@ -68,6 +69,8 @@ pub(crate) enum StartEvent {
     Added,
     /// The check came with a new address or port.
     Moved,
+    /// A healthy periodic check has changed together with its instance's address or port.
+    MovedWhileHealthy,
     Changed,
     MaintenanceEnded,
     /// The agent has started without a stored result of known age.
@@ -92,7 +95,9 @@ impl Lifecycle {
         guards_primary: bool,
         now: Now,
     ) -> Self {
-        use StartEvent::{Added, Booted, Changed, Expired, MaintenanceEnded, Moved, New};
+        use StartEvent::{
+            Added, Booted, Changed, Expired, MaintenanceEnded, Moved, MovedWhileHealthy, New,
+        };
 
         let LocalCheck { definition, status, origin, life, .. } = check;
         let interval = interval_of(definition);
@@ -112,7 +117,9 @@ impl Lifecycle {
             Expired => (Phase::Unknown, none),
             // A client that keeps changing its check must not extend the grace.
             Changed if life.phase != Phase::Settled && life.started.is_some() => return *life,
-            New | Moved if is_trusted && !guards_primary => (Phase::Starting, long),
+            New | Moved | MovedWhileHealthy if is_trusted && !guards_primary => {
+                (Phase::Starting, long)
+            }
             _ if is_trusted => (Phase::Starting, short),
             Changed if check.awaits_first_result() => (Phase::Starting, long),
             Changed if *status != Critical && is_tolerant => (Phase::Starting, short),
@@ -122,7 +129,7 @@ impl Lifecycle {
             Booted => (Phase::Starting, none),
             Added if is_unknown && is_tolerant => (Phase::Added, short),
             Added if is_unknown => (Phase::Added, none),
-            Moved => (Phase::Moved, long),
+            Moved | MovedWhileHealthy => (Phase::Moved, long),
             New | Added => (Phase::Starting, long),
         };
         let (trust_end, grace_end) = (now.after(short.min(grace)), now.after(grace));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use imbl::OrdMap;
 use lictor_base::model::check::{Check, maintenance_check_ids};
-use lictor_base::model::definition::Probe;
+use lictor_base::model::definition::{CheckDefinition, Probe};
 use lictor_base::model::health::HealthStatus::Critical;
 use lictor_base::model::limits::OLD_RESULT_TIME;
 use lictor_base::model::name::{CheckId, ServiceId};
@@ -16,7 +16,6 @@ use lictor_base::model::time::Now;
 use lictor_base::supervise::process::wall_time;
 use lictor_state::catalog::diff::diff_maps;
 
-use crate::LocalView;
 use crate::lifecycle::{
     CheckOwners, Lifecycle, Phase, StartEvent, find_primary_guards, is_evaluated_by_agent,
     result_lifetime,
@@ -27,6 +26,7 @@ use crate::sync::withhold::is_handed_over;
 use crate::task::results::PublishTo;
 use crate::task::{AgentTask, STATES_WRITE_DELAY};
 use crate::threshold::ResultStreak;
+use crate::{LocalCheck, LocalView};
 
 /// Marks an instance that was recently registered, or got another address or port.
 pub(super) struct NewAddress {
@@ -106,7 +106,10 @@ impl AgentTask {
                     at,
                     boot_id: self.boot_id.clone(),
                     streak,
-                    endpoint: self.endpoint_of(id),
+                    // An empty endpoint matches none, so that a restart repeats the move.
+                    endpoint: (phase == Phase::Moved)
+                        .then(String::new)
+                        .or_else(|| self.endpoint_of(id)),
                     is_returning: phase == Phase::Returning
                         || is_in_local_maintenance(&self.local, owner),
                 },
@@ -146,6 +149,7 @@ impl AgentTask {
             let recent = id.and_then(|id| self.new_addresses.get(id)).filter(|it| now < it.until);
             let (is_young, has_moved) = (recent.is_some(), recent.is_some_and(|it| it.is_move));
             let event = match old {
+                Some(_) if is_healthy_move(before, &after, new) => StartEvent::MovedWhileHealthy,
                 _ if has_moved && old.is_none_or(|it| it.probe != new.probe) => StartEvent::Moved,
                 Some(_) => StartEvent::Changed,
                 None if is_young || (id.is_some() && failing.contains(owner)) => StartEvent::New,
@@ -284,13 +288,29 @@ impl AgentTask {
     }
 
     fn drop_old_result(&mut self, id: &CheckId) -> bool {
-        let life = self.local.checks.get(id).and_then(|check| check.life.drop_old_result());
+        // A check that has passed since may already be waiting for another move.
+        let check = self.local.checks.get(id).filter(|check| check.status == Critical);
+        let life = check.and_then(|check| check.life.drop_old_result());
         life.is_some_and(|life| local::set_lifecycle(&mut self.local, id, life))
     }
 
     fn is_own_node_failed(&self) -> bool {
         self.reader.load().node(self.options.node.folded()).is_some_and(|it| it.is_marked_failed())
     }
+}
+
+/// Returns whether one request has moved an instance and its periodic check, whose result still
+/// holds for the address in the catalog.
+fn is_healthy_move(before: &LocalView, after: &LocalView, new: &CheckDefinition) -> bool {
+    let endpoint = |view: &LocalView| Some(view.services.get(new.service_id.as_ref()?)?.endpoint());
+    let is_healthy = |old: &LocalCheck| {
+        old.status != Critical
+            && matches!(old.life.phase, Phase::Settled | Phase::Starting | Phase::Moved)
+    };
+    new.probe.timing().is_some()
+        && endpoint(before).is_some_and(|old| Some(old) != endpoint(after))
+        && (before.checks.get(&new.id))
+            .is_some_and(|old| is_healthy(old) && old.definition.probe != new.probe)
 }
 
 fn is_in_maintenance(local: &LocalView, service: Option<&ServiceId>) -> bool {

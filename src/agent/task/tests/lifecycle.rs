@@ -474,13 +474,29 @@ async fn scripts_and_slow_targets_get_few_retries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_port_waits_for_its_check_without_a_failover() {
-    for (delay_s, expected) in [(0, "+++"), (3, "--+")] {
-        let machine = Machine::start(primary(web(600))).await;
-        machine.set_probe(Passing, delay_s);
-        let moved = ServiceDefinition { port: 81, ..primary(web(601)) };
-        machine.harness.agent.register_service(moved, false).await.unwrap();
-        assert!(machine.harness.format_catalog().contains("web:81"));
-        assert_eq!(machine.observe(3).await, expected);
+async fn old_port_stays_until_the_first_run_at_the_new_one_ends() {
+    for definition in [web(600), primary(web(600))] {
+        for (result, expected) in [(Passing, "+++"), (Critical, "++-")] {
+            let machine = Machine::start(definition.clone()).await;
+            machine.set_probe(result, 3);
+            let moved =
+                ServiceDefinition { port: 81, checks: web(601).checks, ..definition.clone() };
+            machine.harness.agent.register_service(moved, false).await.unwrap();
+            assert!(machine.harness.format_catalog().contains("web:80"));
+            assert_eq!(machine.observe(3).await, expected);
+            assert!(machine.harness.format_catalog().contains("web:81"));
+        }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_port_does_not_resolve_on_the_old_result_after_a_restart() {
+    let mut machine = Machine::start(primary(web(600))).await;
+    machine.set_probe(Passing, 4);
+    machine.files.services = vec![ServiceDefinition { port: 81, ..primary(web(601)) }];
+    machine.harness.agent.reload(machine.files.clone()).await.unwrap();
+    advance_time(seconds(1)).await;
+    machine.restart_now(0, |_| ()).await;
+    machine.set_probe(Passing, 3);
+    assert_eq!(machine.observe(4).await, "+--+");
 }
