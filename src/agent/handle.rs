@@ -9,8 +9,10 @@ use arc_swap::ArcSwap;
 use lictor_base::model::cluster::event::UserEvent;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::limits::{AGENT_CALLS_MAX, OLD_RESULT_TIME};
-use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_base::model::limits::{
+    AGENT_CALLS_MAX, OLD_RESULT_TIME, RERUN_WAIT_DEFAULT, RESULT_WAIT_MAX,
+};
+use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::{Author, ChangeHistory, ChangeSource};
 use lictor_base::problems::ProblemList;
@@ -20,6 +22,7 @@ use lictor_state::catalog::diff::diff_maps;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -46,6 +49,8 @@ pub struct Agent {
     author: Author,
     /// How long this handle waits for the checks when it ends maintenance.
     rerun_wait: Duration,
+    node: NodeName,
+    reader: ViewReader,
     local: Arc<ArcSwap<LocalView>>,
     /// The sequence number of the latest `LocalView` that must be synced to the catalog.
     generation: watch::Receiver<Generation>,
@@ -141,11 +146,11 @@ impl Agent {
         let late_checks = Arc::clone(&task.late_checks.published);
         let field_mask = FieldMask::new(Arc::clone(&proposer), reader.clone(), clock);
         let syncer = CatalogSyncer {
-            options,
+            options: Arc::clone(&options),
             local: Arc::clone(&local),
             generation: generation.clone(),
             progress: progress_sender,
-            reader,
+            reader: reader.clone(),
             requests: requests.downgrade(),
             proposer,
             tokens,
@@ -171,6 +176,8 @@ impl Agent {
             acl: Authorizer::allow_all(),
             author: ChangeSource::Api.into(),
             rerun_wait: Duration::ZERO,
+            node: options.node.clone(),
+            reader,
             local,
             generation,
             progress,
@@ -373,12 +380,12 @@ impl Agent {
     /// until the sync task has tried to write the change to the catalog.
     async fn execute_and_await_sync(&self, action: AgentAction) -> Result<(), AgentError> {
         let before = (!matches!(action, AgentAction::UpdateTtl { .. })).then(|| self.local());
-        let wait_max = match action {
-            AgentAction::ServiceMaintenance(_, None) | AgentAction::NodeMaintenance(None) => {
-                self.rerun_wait.max(RESULT_WAIT_MAX)
-            }
-            _ => RESULT_WAIT_MAX,
-        };
+        let ends_maintenance = matches!(
+            action,
+            AgentAction::ServiceMaintenance(_, None) | AgentAction::NodeMaintenance(None)
+        );
+        let (started, catalog) =
+            (Instant::now(), ends_maintenance.then(|| self.reader.load_full()));
         let (done, reply) = oneshot::channel();
         self.requests
             .send(ActionRequest {
@@ -393,49 +400,63 @@ impl Agent {
             return Ok(());
         };
         if let Some(before) = before {
-            generation = self.wait_for_first_runs(&before, wait_max).await;
+            let mut checks = find_changed_checks(&before, &self.local());
+            self.wait_for_quick_results(&checks).await;
+            if let Some(catalog) = catalog {
+                checks.retain(|id| !catalog.has_failed_before_maintenance(&self.node, id));
+                let reruns = self.wait_while(&checks, awaits_first_run);
+                let _ = timeout_at(started + self.rerun_wait, reruns).await;
+            }
+            generation = *self.generation.borrow();
+        }
+        let mut deadline = Instant::now() + CATALOG_WAIT_MAX;
+        if ends_maintenance {
+            deadline = deadline.min(started + self.rerun_wait.max(RERUN_WAIT_DEFAULT));
         }
         let mut progress = self.progress.clone();
         let attempted = progress.wait_for(|progress| generation <= progress.attempted);
         // A timeout is not an error: the change is applied locally, and the sync task retries on
         // its own.
-        let _ = tokio::time::timeout(CATALOG_WAIT_MAX, attempted).await;
+        let _ = timeout_at(deadline, attempted).await;
         Ok(())
     }
 
-    /// Waits up to `wait_max` for the checks that have started since `before`, unless their instance
-    /// is new. Returns the generation that contains their results.
-    async fn wait_for_first_runs(&self, before: &LocalView, wait_max: Duration) -> Generation {
-        let after = self.local();
-        let changed = diff_maps(&before.checks, &after.checks).filter_map(|(id, _, new)| {
-            let owner = new?.definition.service_id.as_ref();
-            let is_existing = owner.is_none_or(|id| before.services.contains_key(id));
-            (is_existing && is_evaluated_by_agent(&new?.definition)).then_some(id)
-        });
-        let changed: Vec<&CheckId> = changed.collect();
-        let runs = self.wait_while(&changed, |it| {
-            !it.life.has_run && (it.life.is_pending() || it.awaits_first_result())
-        });
+    /// Waits briefly for the first runs of `checks`. The result of a slow one is synced when it
+    /// arrives.
+    async fn wait_for_quick_results(&self, checks: &[CheckId]) {
         let is_moved = |it: &Arc<LocalCheck>| it.life.phase == Phase::Moved;
-        let has_move = changed.iter().any(|id| after.checks.get(*id).is_some_and(is_moved));
-        let wait_max = if has_move { OLD_RESULT_TIME } else { wait_max };
-        // A timeout is not an error: the result of a slow check is synced when it arrives.
-        let _ = tokio::time::timeout(wait_max, runs).await;
-        let new_addresses = self.wait_while(&changed, |it| {
+        let has_move = checks.iter().any(|id| self.local().checks.get(id).is_some_and(is_moved));
+        let wait_max = if has_move { OLD_RESULT_TIME } else { RESULT_WAIT_MAX };
+        let _ = timeout(wait_max, self.wait_while(checks, awaits_first_run)).await;
+        // The agent task is about to release these addresses.
+        let new_addresses = self.wait_while(checks, |it| {
             it.life.phase == Phase::Moved && it.status == HealthStatus::Critical
         });
-        let _ = tokio::time::timeout(CATALOG_WAIT_MAX, new_addresses).await;
-        *self.generation.borrow()
+        let _ = timeout(CATALOG_WAIT_MAX, new_addresses).await;
     }
 
-    async fn wait_while(&self, checks: &[&CheckId], condition: fn(&LocalCheck) -> bool) {
+    async fn wait_while(&self, checks: &[CheckId], condition: fn(&LocalCheck) -> bool) {
         let mut watcher = self.watch_local_view();
         for id in checks {
-            while self.local().checks.get(*id).is_some_and(|check| condition(check)) {
+            while self.local().checks.get(id).is_some_and(|check| condition(check)) {
                 watcher.changed().await;
             }
         }
     }
+}
+
+/// Returns the changed checks that the agent evaluates, except those of new instances.
+fn find_changed_checks(before: &LocalView, after: &LocalView) -> Vec<CheckId> {
+    let changed = diff_maps(&before.checks, &after.checks).filter_map(|(id, _, new)| {
+        let owner = new?.definition.service_id.as_ref();
+        let is_existing = owner.is_none_or(|id| before.services.contains_key(id));
+        (is_existing && is_evaluated_by_agent(&new?.definition)).then(|| id.clone())
+    });
+    changed.collect()
+}
+
+fn awaits_first_run(check: &LocalCheck) -> bool {
+    !check.life.has_run && (check.life.is_pending() || check.awaits_first_result())
 }
 
 async fn supervise_sync(mut syncer: CatalogSyncer, stop: CancellationToken) {
@@ -452,7 +473,3 @@ fn shutting_down_error() -> AgentError {
 /// returns anyway. A Raft commit takes milliseconds, so a longer wait means that the cluster is
 /// unhealthy.
 const CATALOG_WAIT_MAX: Duration = Duration::from_secs(2);
-
-/// How long a request that adds a check waits for its result, so that the caller's next read usually
-/// shows the change.
-const RESULT_WAIT_MAX: Duration = Duration::from_millis(500);

@@ -7,7 +7,9 @@ use std::time::Duration;
 use axum::response::Response;
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::{Check, maintenance_reason};
-use lictor_base::model::limits::{MAINTENANCE_REASON_BYTES_MAX, RERUN_WAIT_MAX};
+use lictor_base::model::limits::{
+    MAINTENANCE_REASON_BYTES_MAX, RERUN_WAIT_DEFAULT, RERUN_WAIT_MAX, RESULT_WAIT_MAX,
+};
 use lictor_base::model::maintenance::{
     Maintenance, MaintenanceKind, MaintenanceReport, MaintenanceTarget,
 };
@@ -15,7 +17,9 @@ use lictor_base::model::name::{NameError, NodeName, ServiceId, ServiceName};
 use lictor_base::model::time::parse_duration;
 use lictor_state::catalog::command::{MaintenanceEnd, MaintenanceStart};
 use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::state::Instance;
 use lictor_state::catalog::{Command, Rejection, View};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Api;
 use crate::error::ApiError;
@@ -109,25 +113,45 @@ async fn end_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> 
         awaits_checks: !view().instances_to_recheck(&target).is_empty(),
         deletes_unused_record: view().is_last_hold_of_unused_service(&target),
     };
+    let (wait, before) = (parse_rerun_wait(&call)?, api.services.reader.load_full());
+    let deadline = Instant::now() + wait;
     let has_ended = api.propose(&call, Command::MaintenanceEnd(end)).await?;
     if !has_ended && !api.services.reader.load().is_registered(&target) {
         return Err(ApiError::Rejected(Rejection::MaintenanceTargetUnknown(target)));
     }
+    let was_healthy = |instance: &Instance| {
+        !instance.checks().any(|it| before.has_failed_before_maintenance(&it.node, &it.id))
+    };
+    let reruns = async {
+        let _ = timeout(RESULT_WAIT_MAX, wait_for_agents(&api, &target, |_| true)).await;
+        wait_for_agents(&api, &target, was_healthy).await;
+    };
     // A timeout is not an error: an instance with a slow check returns later.
-    let _ = tokio::time::timeout(rerun_wait(&call), wait_for_agents(&api, &target)).await;
+    let _ = timeout_at(deadline, reruns).await;
     json(call.pretty, &has_ended)
 }
 
-/// Returns how long a request that ends maintenance waits for the checks.
-pub(super) fn rerun_wait(call: &ReadInputs) -> Duration {
-    if call.params.first_value("no-wait").is_some() { Duration::ZERO } else { RERUN_WAIT_MAX }
+/// Returns how long a request that ends maintenance waits for the checks. The parameter is not
+/// `?wait`, which some of Consul's clients add to every request.
+pub(super) fn parse_rerun_wait(call: &ReadInputs) -> Result<Duration, ApiError> {
+    if call.params.first_value("no-wait").is_some() {
+        return Ok(Duration::ZERO);
+    }
+    let wait = call.params.first_value("rerun-wait").map_or(Ok(RERUN_WAIT_DEFAULT), parse_duration);
+    let invalid = |_| ApiError::invalid("?rerun-wait must be a duration, such as 30s");
+    Ok(wait.map_err(invalid)?.min(RERUN_WAIT_MAX))
 }
 
-/// Waits until the agents have rerun the checks of the target's instances.
-async fn wait_for_agents(api: &Api, target: &MaintenanceTarget) {
+/// Waits until the agents have rerun the checks of the target's selected instances.
+async fn wait_for_agents(
+    api: &Api,
+    target: &MaintenanceTarget,
+    is_selected: impl Fn(&Instance) -> bool,
+) {
     let is_ending = |view: &View| {
         view.instances_of(target).iter().any(|instance| {
             instance.checks().any(|it| it.is_ending_maintenance())
+                && is_selected(instance)
                 && !instance.checks().any(|it| it.reports_failed_rerun())
                 && view.node(instance.node.name.folded()).is_some_and(|it| !it.is_marked_failed())
         })

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use lictor_base::model::check::{
+    NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, maintenance_check_ids,
+};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::maintenance::{Maintenance, MaintenanceTarget};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
@@ -65,6 +67,18 @@ impl Catalog {
             has_agent && is_checked && !instance.service.is_leader_managed()
         });
         instances
+    }
+
+    /// Returns whether a check has been critical for longer than its instance or node has been in
+    /// maintenance.
+    #[must_use]
+    pub fn has_failed_before_maintenance(&self, node: &NodeName, id: &CheckId) -> bool {
+        let find = |id: &str| self.nodes.get(node)?.checks.get(id);
+        find(id.folded()).filter(|it| it.status == HealthStatus::Critical).is_some_and(|check| {
+            let ids = maintenance_check_ids(check.service.as_ref().map(|it| &it.id));
+            let start = ids.filter_map(|id| Some(find(&id)?.status_since)).min();
+            start.is_some_and(|start| check.status_since < start)
+        })
     }
 
     /// Returns the service of the target's maintenance record, or else that of its hold.

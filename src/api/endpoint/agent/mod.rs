@@ -19,7 +19,7 @@ use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_base::util::redact::redact;
 use lictor_state::catalog::View;
 
-use crate::endpoint::maintenance::rerun_wait;
+use crate::endpoint::maintenance::parse_rerun_wait;
 use crate::error::ApiError;
 use crate::json::agent::{AgentSelfConfigJson, AgentSelfJson, MemberJson, VersionJson, XdsJson};
 use crate::json::coordinate::CoordinateJson;
@@ -135,7 +135,7 @@ async fn set_node_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiEr
     api.services
         .agent
         .on_behalf_of(&call.principal, &call.acl)
-        .with_rerun_wait(rerun_wait(&call))
+        .with_rerun_wait(parse_rerun_wait(&call)?)
         .set_node_maintenance(reason)
         .await?;
     Ok(empty_ok_response())

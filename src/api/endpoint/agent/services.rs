@@ -9,7 +9,7 @@ use axum::response::Response;
 use lictor_base::model::name::ServiceId;
 
 use crate::endpoint::agent::maintenance_reason_if_enabling;
-use crate::endpoint::maintenance::rerun_wait;
+use crate::endpoint::maintenance::parse_rerun_wait;
 use crate::error::ApiError;
 use crate::json::service::AgentServiceJson;
 use crate::read::blocking::wait_for_change;
@@ -134,7 +134,7 @@ pub(crate) async fn set_service_maintenance(api: Api, call: ApiCall) -> Result<R
     api.services
         .agent
         .on_behalf_of(&call.principal, &call.acl)
-        .with_rerun_wait(rerun_wait(&call))
+        .with_rerun_wait(parse_rerun_wait(&call)?)
         .set_service_maintenance(&id, reason)
         .await?;
     Ok(empty_ok_response())

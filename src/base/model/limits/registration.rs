@@ -93,6 +93,14 @@ pub const FAILOVER_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 /// healthy target usually responds sooner, and then loses neither its DNS records nor its sessions.
 pub const OLD_RESULT_TIME: Duration = Duration::from_secs(1);
 
-/// How long a request that ends maintenance waits for the checks. It exceeds their default timeouts.
+/// How long a request that ends maintenance waits for the checks. Consul's clients expect a quick
+/// response, so the whole request must fit into 3 s.
+pub const RERUN_WAIT_DEFAULT: Duration = Duration::from_millis(2_900);
+
+/// How long a request that starts a check waits for its result, so that the caller's next read
+/// usually shows the change.
+pub const RESULT_WAIT_MAX: Duration = Duration::from_millis(500);
+
+/// The longest wait that `?rerun-wait` can request. It exceeds the default timeouts of checks.
 pub const RERUN_WAIT_MAX: Duration = Duration::from_secs(45);
 const _: () = assert!(crate::model::check::FIRST_RUN_MAX.as_millis() < RERUN_WAIT_MAX.as_millis());

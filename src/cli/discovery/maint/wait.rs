@@ -4,6 +4,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use clap::Args;
+use lictor_base::model::limits::RERUN_WAIT_MAX;
 use lictor_base::model::report::drain::DrainReport;
 use lictor_base::model::time::{GoDuration, parse_duration};
 use tokio::time::Instant;
@@ -25,9 +26,14 @@ pub(super) struct WaitFlags {
 }
 
 impl WaitFlags {
-    /// Keeps the request that ends the maintenance from waiting beyond `-timeout`.
+    /// Makes the request that ends the maintenance wait for slow checks, so that a script can drain
+    /// the next instance. With `-wait`, that could exceed `-timeout`.
     pub(super) fn apply_to<'a>(&self, request: ApiRequest<'a>) -> ApiRequest<'a> {
-        if self.wait { request.with_param("no-wait", None) } else { request }
+        if self.wait {
+            request.with_param("no-wait", None)
+        } else {
+            request.with_param("rerun-wait", Some(GoDuration(RERUN_WAIT_MAX).to_string()))
+        }
     }
 }
 
