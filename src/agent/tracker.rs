@@ -40,10 +40,12 @@ struct TrackedCheck {
     damper: FlapDamper,
     /// When the TTL check expires unless it is updated. `None` for other checks and after expiry.
     ttl_deadline: Option<Now>,
-    /// When the check became critical. `None` if it is not critical.
+    /// When the check became critical, or was last registered. `None` if it is not critical.
     critical_since: Option<Now>,
     /// Whether the check has failed at least once since it was defined.
     has_failed: bool,
+    /// The time of the latest run that a registration has requested.
+    requested_run: Option<Now>,
     /// Cancels the run in progress, if any.
     cancel: Option<CancellationToken>,
 }
@@ -97,6 +99,7 @@ impl CheckTracker {
             damper: FlapDamper::default(),
             critical_since: None,
             has_failed: false,
+            requested_run: None,
             cancel: None,
         };
         run.record_status(check.status, now);
@@ -172,6 +175,23 @@ impl CheckTracker {
 
     pub(crate) fn run_now(&mut self, id: &CheckId, now: Now) {
         self.schedule.run_by(id, now);
+    }
+
+    /// Handles a repeated registration, which may come from a restarted program. A critical check
+    /// runs at once, and its `deregister_critical_service_after` starts again.
+    pub(crate) fn renew_registration(&mut self, id: &CheckId, now: Now) {
+        let Some(run) = self.checks.get_mut(id).filter(|it| it.critical_since.is_some()) else {
+            return;
+        };
+        run.critical_since = Some(now);
+        // Extra runs would shorten the time that `success_before_passing` requires.
+        let is_recovering = matches!(run.threshold.streak, ResultStreak::Successes(_));
+        if !is_recovering && run.requested_run.is_none_or(|last| last <= now) {
+            let due =
+                run.requested_run.map_or(now, |last| now.max(last.after(REQUESTED_RUN_PAUSE)));
+            run.requested_run = Some(due);
+            self.schedule.run_by(id, due);
+        }
     }
 
     /// Returns the wall-clock time of each check's latest probe result, and its streak.
@@ -310,3 +330,6 @@ impl TrackedCheck {
 fn ttl_deadline(definition: &CheckDefinition, now: Now) -> Option<Now> {
     definition.probe.ttl().map(|ttl| now.after(ttl))
 }
+
+/// Limits the runs of a check whose program registers in a loop.
+const REQUESTED_RUN_PAUSE: Duration = Duration::from_secs(1);

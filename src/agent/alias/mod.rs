@@ -64,6 +64,10 @@ impl AliasIndex {
         }
     }
 
+    pub(crate) fn checks_of(&self, service: &ServiceId) -> Vec<CheckId> {
+        self.checks_by_service.get(&Some(service.clone())).into_iter().flatten().cloned().collect()
+    }
+
     fn insert(&mut self, check: &LocalCheck) {
         let definition = &check.definition;
         if definition.probe.alias_target().is_some() {

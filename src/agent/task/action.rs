@@ -54,8 +54,16 @@ impl AgentTask {
             }
             _ => (caller, None),
         };
+        let renewed = match &action {
+            AgentAction::RegisterService(service, _) => self.alias_index.checks_of(&service.id),
+            AgentAction::RegisterCheck(check) => vec![check.id.clone()],
+            _ => Vec::new(),
+        };
         let after = self.view_with_action_applied(action)?;
         self.persist_and_publish_view(after, author).await?;
+        for id in &renewed {
+            self.tracker.renew_registration(id, self.clock.now());
+        }
         if let Some(token) = container_token {
             self.container_token = token;
         }

@@ -500,3 +500,24 @@ async fn new_port_does_not_resolve_on_the_old_result_after_a_restart() {
     machine.set_probe(Passing, 3);
     assert_eq!(machine.observe(4).await, "+--+");
 }
+
+#[tokio::test(start_paused = true)]
+async fn repeated_registration_reruns_a_critical_check_and_postpones_the_deregistration() {
+    let check = CheckDefinition { deregister_after: Some(seconds(60)), ..interval_check("c", 600) };
+    let definition = service("web", vec![check]);
+    let machine = Machine::start(definition.clone()).await;
+    let AgentHarness { agent, prober, .. } = &machine.harness;
+    machine.set_probe(Critical, 0);
+    machine.harness.wait_until("it fails", |_| machine.state() == '-').await;
+    let runs = prober.run_count("c");
+    for _ in 0..4 {
+        for _ in 0..20 {
+            agent.register_service(definition.clone(), false).await.unwrap();
+            advance_time(Duration::from_millis(10)).await;
+        }
+        assert_eq!(machine.observe(50).await, "-".repeat(50));
+    }
+    assert_eq!(prober.run_count("c") - runs, 8, "each burst causes two runs");
+    advance_time(seconds(41)).await;
+    assert!(agent.local().services.is_empty());
+}
