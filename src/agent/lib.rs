@@ -256,6 +256,11 @@ impl LocalCheck {
         self.life.phase == Phase::Starting && self.status == HealthStatus::Critical
     }
 
+    /// Returns whether such a check has failed a run.
+    fn is_retrying(&self) -> bool {
+        self.awaits_first_result() && self.life.has_run
+    }
+
     /// Returns whether a periodic check is healthy by a result from before the agent started.
     fn is_resumed(&self) -> bool {
         self.life.is_booting

@@ -373,6 +373,9 @@ fn encoded_size_max(check: &CheckRegistration) -> usize {
         definition: _,
         has_passed: _,
         has_result: _,
+        is_retrying: _,
+        grace: _,
+        mirrors_maintenance: _,
         settings,
     } = check;
     let service_id = service_id.as_ref().map_or(0, |id| id.as_str().len());
@@ -478,6 +481,9 @@ fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
         definition: None,
         has_passed: local.has_passed_before.then_some(true),
         has_result: looks_new.then_some(local.life.phase == Phase::Settled),
+        is_retrying: local.is_retrying(),
+        grace: None,
+        mirrors_maintenance: false,
         settings: definition.probe.check_settings(),
     }
 }
@@ -499,6 +505,8 @@ fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -
         && before.definition == after.definition
         && before.settings == after.settings
         && before.has_result == after.has_result
+        && before.retrying_since.is_some() == after.is_retrying
+        && before.mirrors_maintenance == after.mirrors_maintenance
         && before.service.as_ref().map(|service| &service.id) == after.service_id.as_ref()
         && (after.has_passed.is_none() || before.has_passed());
     match (is_same, before.output == after.output) {
@@ -509,7 +517,7 @@ fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -
 }
 
 /// Upper bound on the encoded size of a check's field names, status and length prefixes.
-const CHECK_FRAME_BYTES: usize = 128;
+const CHECK_FRAME_BYTES: usize = 192;
 
 /// Upper bound on the encoded size of a check's settings, without the interval and the timeout.
 const SETTINGS_FRAME_BYTES: usize = 64;

@@ -338,6 +338,9 @@ pub(crate) fn parse_check(
         definition: (external != ExternalCheckDefinition::default()).then(|| Box::new(external)),
         has_passed: None,
         has_result: None,
+        is_retrying: false,
+        grace: None,
+        mirrors_maintenance: false,
         settings: CheckSettings::new(
             get_str_lenient(object, "Interval"),
             get_str_lenient(object, "Timeout"),

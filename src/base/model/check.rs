@@ -54,6 +54,16 @@ pub struct Check {
     /// `Some(true)` if the output or an earlier pass shows that the check has had a result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_result: Option<bool>,
+    /// Set if a run has failed while `has_result` is `Some(false)`. The target's time to start counts
+    /// from here. That is later than `status_since` if the check failed during maintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retrying_since: Option<Now>,
+    /// Until when this critical status is no reason to replace a primary with `failback = false`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_end: Option<Now>,
+    /// Whether this alias check of such a primary is critical because its target is in maintenance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mirrors_maintenance: bool,
     /// Time of the last status change, by the clock of the node that proposed the change to Raft; 0
     /// if it was not recorded.
     #[serde(default)]
@@ -106,7 +116,8 @@ impl Check {
             (None, _) if looks_new => FIRST_RUN_MAX,
             (Some(true) | None, _) => return false,
         };
-        self.status == HealthStatus::Critical && now.since(self.status_since) < time_max
+        let since = self.retrying_since.unwrap_or(self.status_since);
+        self.status == HealthStatus::Critical && now.since(since) < time_max
     }
 
     /// Returns whether this is the check of a new pod that has never been ready.
@@ -150,6 +161,12 @@ impl Check {
     #[must_use]
     pub fn is_maintenance(&self) -> bool {
         is_maintenance_id(self.id.as_str())
+    }
+
+    /// Returns whether this check lets a standby serve without replacing its primary.
+    #[must_use]
+    pub fn counts_as_maintenance(&self) -> bool {
+        self.is_maintenance() || self.mirrors_maintenance
     }
 
     /// Returns whether this check shows a maintenance that the cluster stores. Agents leave it alone.

@@ -99,6 +99,15 @@ pub struct CheckRegistration {
     /// See [`Check::has_result`](lictor_base::model::check::Check::has_result).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub has_result: Option<bool>,
+    /// Sets [`Check::retrying_since`](lictor_base::model::check::Check::retrying_since).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_retrying: bool,
+    /// Sets [`Check::grace_end`](lictor_base::model::check::Check::grace_end), unless it is set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace: Option<Duration>,
+    /// See [`Check::mirrors_maintenance`](lictor_base::model::check::Check::mirrors_maintenance).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub mirrors_maintenance: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<Arc<CheckSettings>>,
 }
@@ -118,6 +127,9 @@ impl CheckRegistration {
             definition: None,
             has_passed: None,
             has_result: None,
+            is_retrying: false,
+            grace: None,
+            mirrors_maintenance: false,
             settings: None,
         }
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use lictor_base::model::check::Check;
 use lictor_base::model::failover::{FailoverReport, FailoverRole, ReportedInstance};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{FAILOVER_RETENTION, PRIMARY_FAILURE_TIME, PRIMARY_RETURN_TIME};
@@ -48,6 +49,16 @@ pub struct FailoverRecord {
 pub(in crate::catalog) struct ServingInstance {
     pub priority: Priority,
     pub failback: Failback,
+    /// Set while the instance starts during or after maintenance. Until then, a standby serves
+    /// without replacing it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub startup_deadline: Option<Now>,
+}
+
+impl ServingInstance {
+    pub(in crate::catalog) fn new(priority: Priority, failback: Failback) -> Self {
+        Self { priority, failback, startup_deadline: None }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +72,7 @@ pub(in crate::catalog) struct Takeover {
 pub(in crate::catalog) enum Grace {
     /// All instances are down. The wait begins when a standby returns.
     Outage,
-    /// A primary is about to fail only because it is starting or being renamed.
+    /// A primary is about to fail only because it is being renamed, or an older agent starts it.
     Startup { until: Now },
     /// Instances with a worse priority than that of the failed primary stay out of DNS.
     Waiting { until: Now, priority: Priority },
@@ -82,13 +93,20 @@ impl FailoverRecord {
     /// Returns whether time alone can change the record.
     #[must_use]
     pub fn has_deadline(&self) -> bool {
-        self.unused_since.is_some() || matches!(self.grace, Some(Grace::Waiting { .. }))
+        self.unused_since.is_some()
+            || matches!(self.grace, Some(Grace::Waiting { .. }))
+            || self.startup_deadline().is_some()
+    }
+
+    pub(in crate::catalog) fn startup_deadline(&self) -> Option<Now> {
+        self.serving.values().filter_map(|it| it.startup_deadline).min()
     }
 
     /// Returns whether the leader must propose `FailoverAction::Review`.
     #[must_use]
     pub fn is_review_due(&self, now: Now) -> bool {
         self.is_expired(now)
+            || self.startup_deadline().is_some_and(|deadline| deadline <= now)
             || matches!(self.grace, Some(it @ Grace::Waiting { .. }) if it.running_until(now).is_none())
     }
 
@@ -329,6 +347,16 @@ impl Instance {
 
     /// Returns whether a check other than maintenance is critical.
     pub(in crate::catalog) fn has_failed(&self) -> bool {
-        self.checks().any(|check| check.status == HealthStatus::Critical && !check.is_maintenance())
+        self.failed_checks().next().is_some()
+    }
+
+    /// Returns the latest end of a grace, if the instance has failed and every failed check has one.
+    pub(in crate::catalog) fn grace_end(&self) -> Option<Now> {
+        self.failed_checks().try_fold(None, |end, it| Some(Some(it.grace_end?).max(end)))?
+    }
+
+    fn failed_checks(&self) -> impl Iterator<Item = &Arc<Check>> {
+        self.checks()
+            .filter(|it| it.status == HealthStatus::Critical && !it.counts_as_maintenance())
     }
 }

@@ -54,6 +54,9 @@ impl VersionedRow for CheckRegistration {
         field!(has_passed, SELECTION, Ignore, |it| it.has_passed.is_some(), Check::has_passed),
         field!(settings, EXTENDED_FIELDS, Ignore),
         field!(has_result, FIRST_RESULT, Ignore),
+        field!(is_retrying, GRACE, Ignore, |it| it.is_retrying, |it| it.retrying_since.is_some()),
+        field!(grace, GRACE, Drop, |it| it.grace.is_some(), |it| it.grace_end.is_some()),
+        field!(mirrors_maintenance, GRACE, Drop),
         // With a part of the definition, an external monitor would run a different check.
         field!(
             definition,

@@ -43,8 +43,11 @@ impl CommandLevel {
     pub const FIRST_RESULT: Self = Self(9);
     /// Adds the wait for a primary whose agent has left, and the deletion of a failover record.
     pub const TAKEOVER: Self = Self(10);
+    /// Adds the grace of a starting primary's checks, aliases of maintenance, and whether a starting
+    /// check has failed a run.
+    pub const GRACE: Self = Self(11);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::TAKEOVER;
+    pub const CURRENT: Self = Self::GRACE;
 }
 
 impl Command {
@@ -401,6 +404,21 @@ mod tests {
         apply_and_audit(&mut catalog, &upload);
         let restore = commit_restore_command("r", 1);
         assert_eq!(write(&mut catalog, restore, CommandLevel::CURRENT), (None, revision));
+    }
+
+    #[test]
+    fn only_the_fields_of_a_primary_prevent_a_rollback_from_the_grace_level() {
+        for (field, value, level) in [
+            ("is_retrying", json!(true), CommandLevel::BASE),
+            ("grace", json!([30, 0]), CommandLevel::GRACE),
+            ("mirrors_maintenance", json!(true), CommandLevel::GRACE),
+        ] {
+            let check = json!({ "id": "c", "status": "critical", field: value });
+            let command = register(json!({ "checks": [check] }));
+            assert_eq!(command.log_entry_level(), level);
+            let downgraded = command.downgrade_to_command_set_version(CommandLevel::TAKEOVER);
+            assert_eq!(downgraded, Some(register_check("critical")));
+        }
     }
 
     #[test]

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::check::{Check, CheckedService, SERF_HEALTH};
+use lictor_base::model::check::{Check, CheckedService, SERF_HEALTH, maintenance_check_ids};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
+use lictor_base::model::time::Now;
 
 use crate::catalog::apply::{coordinates, session};
 use crate::catalog::command::{
@@ -248,6 +249,8 @@ pub(super) fn register_check(
     let service = state.service_id.as_ref().and_then(|id| entry.services.get(id));
     let before = entry.checks.get(&state.id).cloned();
     let has_passed_before = has_passed_before(before.as_deref(), state);
+    let now = catalog.tables.clock;
+    let grace_end = before.as_ref().and_then(|before| before.grace_end);
     let mut after = Check {
         node: entry.node.name.clone(),
         id: state.id.clone(),
@@ -265,10 +268,14 @@ pub(super) fn register_check(
         settings: before.as_ref().and_then(|before| before.settings.clone()),
         has_passed_before: before.as_ref().is_some_and(|before| before.has_passed_before),
         has_result: before.as_ref().and_then(|before| before.has_result),
-        status_since: catalog.tables.clock,
+        retrying_since: before.as_ref().and_then(|before| before.retrying_since),
+        grace_end: state.grace.map(|grace| grace_end.unwrap_or(now.after(grace))),
+        mirrors_maintenance: state.mirrors_maintenance,
+        status_since: now,
         create_revision: revision,
         modify_revision: revision,
     };
+    let retrying_since = state.is_retrying.then(|| earlier_start(entry, state).unwrap_or(now));
     if let Some(before) = before {
         after.create_revision = before.create_revision;
         after.modify_revision = before.modify_revision;
@@ -282,6 +289,7 @@ pub(super) fn register_check(
             after.modify_revision = revision;
         } else if has_passed_before == before.has_passed_before
             && state.has_result == before.has_result
+            && retrying_since == before.retrying_since
             && state.settings == before.settings
         {
             return;
@@ -293,9 +301,19 @@ pub(super) fn register_check(
     // still advances the revisions of the node and its services, which caches depend on.
     after.has_passed_before = has_passed_before;
     after.has_result = state.has_result;
+    after.retrying_since = retrying_since;
     after.settings.clone_from(&state.settings);
     catalog.intern_check_settings(&mut after);
     store_check(catalog, revision, &Arc::new(after), changes);
+}
+
+/// Returns since when the target of a stored critical check has been starting. Only maintenance
+/// resets that time, so that a program which keeps restarting raises an alarm.
+fn earlier_start(entry: &NodeEntry, state: &CheckRegistration) -> Option<Now> {
+    let before = entry.checks.get(&state.id).filter(|it| it.status == HealthStatus::Critical)?;
+    let is_in_maintenance =
+        maintenance_check_ids(state.service_id.as_ref()).any(|id| entry.checks.contains_key(&*id));
+    (!is_in_maintenance).then(|| before.retrying_since.unwrap_or(before.status_since))
 }
 
 /// Returns whether `state` registers a critical check that was passing or warning earlier.

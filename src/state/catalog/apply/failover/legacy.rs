@@ -28,7 +28,7 @@ impl Catalog {
         let mut records = FailoverRecords::new();
         for (name, primaries) in &self.primaries {
             let serving = primaries.iter().cloned().map(|Primary { node, id, priority }| {
-                ((node, id), ServingInstance { priority, failback: Failback(false) })
+                ((node, id), ServingInstance::new(priority, Failback(false)))
             });
             Arc::make_mut(records.entry(name.clone()).or_default()).serving.extend(serving);
         }

@@ -1,4 +1,7 @@
 //! Computes a service's next failover record from the health of its instances.
+//!
+//! A primary is starting while all its failed checks have a grace. If it was serving, the standbys
+//! wait for it. If it was drained, they serve until its deadline. Nothing extends either time.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +21,7 @@ pub(super) fn review_service(
 ) -> Option<FailoverRecord> {
     let now = catalog.tables.clock;
     let mut review = ServiceReview { catalog, name, now, record };
+    review.update_startup_deadlines();
     review.decide();
     let mut record = review.record;
     let is_unused = !catalog.services.contains_key(name);
@@ -39,24 +43,44 @@ struct ServiceReview<'a> {
 type ServingSet = BTreeMap<InstanceKey, ServingInstance>;
 
 impl<'a> ServiceReview<'a> {
+    fn update_startup_deadlines(&mut self) {
+        let mut serving = self.record.serving.clone();
+        for (key, ServingInstance { priority, startup_deadline, .. }) in &mut serving {
+            // The deadline also runs while the instance's agent is away.
+            if let Some(instance) = self.find(key) {
+                *startup_deadline = instance.grace_end().and_then(|end| {
+                    startup_deadline.or(self.is_drained(instance, *priority).then_some(end))
+                });
+            }
+            startup_deadline.take_if(|deadline| *deadline <= self.now);
+        }
+        self.record.serving = serving;
+    }
+
+    /// Returns whether an instance is in maintenance, or a standby still serves in its place.
+    fn is_drained(&self, instance: &Instance, priority: Priority) -> bool {
+        instance.checks().any(|it| it.counts_as_maintenance())
+            || self.record.serving.values().any(|it| priority < it.priority)
+    }
+
     fn decide(&mut self) {
         let available = || self.unheld_instances().filter(|(_, it)| self.catalog.is_available(it));
         let Some(best) = available().map(|(_, it)| it.service.priority).min() else {
             return self.record_outage();
         };
         let successors: ServingSet = (available().filter(|(_, it)| it.service.priority == best))
-            .map(|(key, it)| {
-                (key.clone(), ServingInstance { priority: best, failback: it.service.failback })
-            })
+            .map(|(key, it)| (key.clone(), ServingInstance::new(best, it.service.failback)))
             .collect();
         let displaced = self.find_displaced_primaries(best, &successors);
         if !displaced.is_empty() {
             return self.fail_over(best, successors, displaced);
         }
         let absent = self.find_absent_predecessors(best);
-        let (failed, drained): (ServingSet, ServingSet) = absent
-            .into_iter()
-            .partition(|(key, _)| self.find(key).is_none_or(Instance::has_failed));
+        let (failed, drained): (ServingSet, ServingSet) =
+            absent.into_iter().partition(|(key, serving)| {
+                self.find(key)
+                    .is_none_or(|it| it.has_failed() && serving.startup_deadline.is_none())
+            });
         if failed.is_empty() {
             return self.continue_with(best, successors, drained);
         }
@@ -69,11 +93,17 @@ impl<'a> ServiceReview<'a> {
             self.record.grace = Some(Grace::Outage);
         }
         if self.record.grace.is_none_or(|it| matches!(it, Grace::Startup { .. }))
-            && self.were_absent_together(&failed, &successors)
+            && (self.has_starting_primary(&failed)
+                || self.were_absent_together(&failed, &successors))
         {
             self.record.grace = Some(Grace::Outage);
         }
         if let Some((priority, until)) = primary.zip(self.grace_end()) {
+            // A standby that serves keeps serving. Older logs have no graces, and must replay unchanged.
+            let has_grace =
+                failed.keys().any(|key| self.find(key).and_then(Instance::grace_end).is_some());
+            let serving = self.record.serving.values().map(|it| it.priority);
+            let priority = if has_grace { serving.fold(priority, Ord::max) } else { priority };
             self.record.grace = Some(Grace::Waiting { until, priority });
             return;
         }
@@ -115,6 +145,16 @@ impl<'a> ServiceReview<'a> {
             .iter()
             .filter(|(key, it)| is_promotion && best <= it.priority && self.find(key).is_none());
         displaced.map(|(key, it)| (key.clone(), *it)).collect()
+    }
+
+    /// A drained primary does not count, because it has failed only if its deadline has passed.
+    fn has_starting_primary(&self, failed: &ServingSet) -> bool {
+        failed.iter().any(|(key, serving)| {
+            self.find(key).is_some_and(|it| {
+                it.grace_end().is_some_and(|end| self.now < end)
+                    && !self.is_drained(it, serving.priority)
+            })
+        })
     }
 
     /// A primary's node fails late, so the standbys may have failed and returned during its absence.

@@ -81,6 +81,33 @@ fn standby_waits_for_a_primary_that_is_starting() {
 }
 
 #[test]
+fn standby_waits_for_a_serving_primary_whose_check_has_a_grace() {
+    check("starting a1 => b2; up a1; down a1 => a1");
+    check("starting a1 => b2; down a1 => b2; starting a1 => b2; wait 27 => b2; wait 1 => a1");
+    check("start b2 => b2; starting a1 => b2; wait 30 => b2; end b2 => a1");
+    check("up c3; start a1 => a1; starting b2 => a1 c3; up b2 => a1; end a1");
+}
+
+#[test]
+fn standby_serves_while_a_drained_primary_starts() {
+    let check_start = |rest| check(&format!("start a1 => a1; starting a1 => a1; end a1; {rest}"));
+    check_start("wait 27; up a1; down a1 => a1");
+    check_start("starting a1; wait 27; wait 1 => a1");
+    check_start("leave a1; starting a1; wait 26; wait 1 => a1");
+    check_start("wait 27; leave a1; starting a1; wait 30 => a1");
+    check_start("down a1 => a1");
+    check_start("node a1 critical => a1");
+    check_start("remove a1; up a1 => a1");
+    check_start("up c3; down b2 => b2; up a1 => b2");
+    check("start b2 => b2; start a1 => a1 b2; starting a1 => a1 b2; end a1 => b2; end b2; up a1");
+}
+
+#[test]
+fn alias_of_maintenance_counts_as_maintenance() {
+    check("alias a1; wait 600; starting a1; up a1; alias a1; down a1 => a1");
+}
+
+#[test]
 fn standby_waits_for_a_primary_whose_node_is_renamed() {
     check("take-id a1; take-id x1 => b2; up x1; down x1 => x1");
     check("take-id a1; take-id x1 => b2; wait 30; up x1 => x1");

@@ -49,7 +49,12 @@ pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
         if !catalog.maintenance.is_empty() {
             assert!(Some(CommandLevel::MAINTENANCE) <= catalog.backup_level());
         }
-        if !catalog.failovers.is_empty() {
+        let mut checks = catalog.nodes.values().flat_map(|it| it.checks.values());
+        if checks.any(|it| it.grace_end.is_some() || it.mirrors_maintenance)
+            || catalog.failovers.values().any(|it| it.startup_deadline().is_some())
+        {
+            assert_eq!(catalog.backup_level(), Some(CommandLevel::GRACE));
+        } else if !catalog.failovers.is_empty() {
             let waiting = catalog.departed_primaries().next().map(|_| CommandLevel::TAKEOVER);
             assert_eq!(catalog.backup_level(), waiting.or(Some(CommandLevel::FAILOVER)));
         }
@@ -75,6 +80,11 @@ fn parse_command(text: &str) -> Value {
             "service": {"id": "db", "name": name, "priority": priority, "failback": false},
             "checks": [{"id": check_id, "service_id": "db", "status": status}],
         })
+    };
+    let fail_with = |node, field: &str, value| {
+        let mut command = register(node, "db", "c", "critical");
+        command["checks"][0][field] = value;
+        command
     };
     let own_check = "_service_maintenance:db";
     match text.split_whitespace().collect::<Vec<_>>()[..] {
@@ -104,6 +114,8 @@ fn parse_command(text: &str) -> Value {
         ["boot", node] => json!({"op": "failover", "action": {"await_startup": [node, "db"]}}),
         ["up", node] => register(node, "db", "c", "passing"),
         ["down", node] => register(node, "db", "c", "critical"),
+        ["starting", node] => fail_with(node, "grace", json!([30, 0])),
+        ["alias", node] => fail_with(node, "mirrors_maintenance", json!(true)),
         ["rename", node] => register(node, "other", "c", "passing"),
         ["agent-start", node] => register(node, "db", own_check, "critical"),
         ["forge", node] => register(node, "db", own_check, "passing"),

@@ -128,7 +128,13 @@ fn clear_unsupported_check_fields(catalog: &mut Catalog, restore: &CommitRestore
         {
             continue;
         }
-        let check = Check { settings, has_passed_before, has_result: None, ..Check::clone(check) };
+        let check = Check {
+            settings,
+            has_passed_before,
+            has_result: None,
+            retrying_since: None,
+            ..Check::clone(check)
+        };
         // Revision 0 leaves the revisions of the node and its services unchanged.
         catalog.put_check(&Arc::new(check), Revision(0));
     }
@@ -207,6 +213,12 @@ impl Catalog {
             .chain(maintenance)
             .chain(failover)
             .chain(self.departed_primaries().next().map(|_| CommandLevel::TAKEOVER))
+            .chain(
+                self.failovers
+                    .values()
+                    .find_map(|it| it.startup_deadline())
+                    .map(|_| CommandLevel::GRACE),
+            )
             .max()
             .filter(|level| CommandLevel::SELECTION < *level)
     }
