@@ -27,7 +27,7 @@ class Agent:
 
     async def start(self):
         """Returns when the agent has a leader."""
-        command = [self.binary, "agent", "-bind", self.address, "-client", self.address, "-log-level", "warn"]
+        command = [self.binary, "agent", "-bind", self.address, "-client", self.address, "-log-level", "error"]
         command += ["-data-dir", f"{self.directory}.data", "-config-dir", self.directory, *self.flags]
         self.process = await asyncio.create_subprocess_exec(*command, stdout=2)
 

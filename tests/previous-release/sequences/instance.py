@@ -7,7 +7,7 @@ import re
 import socket
 import time
 
-from agent import QTYPE_A, QTYPE_SRV
+from agent import QTYPE_A, QTYPE_SRV, wait_until
 from generate import DEFINITION_EVENTS, PROCESS_STATES
 
 PEER_ADDRESS, FIRST_PORT = "127.0.0.9", 7000
@@ -47,7 +47,12 @@ class Instance:
             service |= {"Priority": 2, "Failback": False} if self.sequence.service == "primary" else {}
             peer = {"Node": "peer", "Address": PEER_ADDRESS, "Service": service}
             assert await self.server.put("catalog/register", peer) == "200"
-        assert await self.client.put("session/create", {"Name": self.name, "Checks": [f"{self.name}.0"]}) == "200"
+
+        async def has_session():
+            await self.update_ttl_checks()
+            return await self.client.put("session/create", {"Name": self.name, "Checks": [f"{self.name}.0"]}) == "200"
+
+        await wait_until(has_session)
 
     async def apply(self, event):
         """Returns the HTTP status, or `None` if the event needs no request for this instance."""

@@ -11,6 +11,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from pathlib import Path
 
 from agent import Agent, wait_until
 from generate import DEFINITION_EVENTS, DEPLOYS, Sequence
@@ -21,7 +22,8 @@ TICK_S, STEP_TICKS, WAIT_STEPS = 0.5, 14, 5
 COMMAND_TICK, TTL_UPDATE_TICKS = 11, (4, 8, 12)
 # The events of a step are spread out, so that a request does not wait for those of other sequences.
 EVENT_PAUSE_S = 0.025
-CORES_MAX, RUNNING_SITES_MAX = 1.5, 14
+CORES_MAX, RUNNABLE_PER_CORE_MAX = 1.7, 6
+RUNNING_SITES_MIN, RUNNING_SITES_MAX = 3, 14
 
 
 def play(binaries, sequences, skips_similar):
@@ -33,11 +35,23 @@ def play(binaries, sequences, skips_similar):
     futures = []
     with concurrent.futures.ThreadPoolExecutor(RUNNING_SITES_MAX) as pool:
         for site in assign_sites(sequences, skips_similar):
+            # Overloaded sites take longer, so starting more at a fixed rate would increase the overload.
+            while RUNNING_SITES_MIN <= sum(not it.done() for it in futures) and is_overloaded():
+                time.sleep(1)
             if any(it.done() and it.exception() for it in futures):
                 break
             futures.append(pool.submit(run_site, binaries, site, skips_similar))
-            time.sleep(estimate_cpu_s(site, skips_similar) / CORES_MAX)
+            time.sleep(max(estimate_cpu_s(site, skips_similar) / CORES_MAX - 2, 0.5))
     return [result for future in futures for result in future.result()]
+
+
+def is_overloaded():
+    """Averages the number of runnable threads over two seconds. The kernel's load average reacts too slowly."""
+    counts = []
+    for _ in range(20):
+        time.sleep(0.1)
+        counts.append(int(Path("/proc/loadavg").read_text().split()[3].partition("/")[0]))
+    return RUNNABLE_PER_CORE_MAX * os.cpu_count() < sum(counts) / len(counts)
 
 
 def assign_sites(sequences, skips_similar=False):
@@ -67,9 +81,7 @@ def run_site(binaries, sequences, skips_similar):
         with tempfile.TemporaryDirectory() as directory:
             arguments = json.dumps([directory, [*map(str, binaries)], [*map(str, sequences)], skips_similar])
             # Linux can share the CPU between sessions, and a build would then get as much as all sites together.
-            result = subprocess.run(
-                command, input=arguments, capture_output=True, text=True, timeout=300, start_new_session=True
-            )
+            result = subprocess.run(command, input=arguments, capture_output=True, text=True, start_new_session=True)
         if result.returncode == 0:
             return list(zip(sequences, *json.loads(result.stdout), strict=True))
         print(f"The site of {sequences[0]} has failed:\n{result.stderr[-3000:]}", file=sys.stderr)
@@ -93,6 +105,7 @@ class Cluster:
         assert await self.client.apply("reload") == "200"
 
         async def is_passing():
+            await run_all(it.update_ttl_checks() for it in self.instances)
             checks = await self.server.get("health/state/passing") or []
             return {it.name for it in self.instances} <= {it["ServiceName"] for it in checks}
 
@@ -100,7 +113,6 @@ class Cluster:
         for _ in range(3):
             await run_all([asyncio.sleep(1.8), *(it.update_ttl_checks() for it in self.instances)])
         await wait_until(is_passing)
-        await run_all(it.update_ttl_checks() for it in self.instances)
         await run_all(it.add_peer_and_session() for it in self.instances)
 
     async def begin_step(self, step):
@@ -183,4 +195,4 @@ def run_all(awaitables):
 
 if __name__ == "__main__":
     assert os.getpid() == 1, "a site needs its own namespaces"
-    print(json.dumps(asyncio.run(play_site(*json.load(sys.stdin)))))
+    print(json.dumps(asyncio.run(asyncio.wait_for(play_site(*json.load(sys.stdin)), 300))))
