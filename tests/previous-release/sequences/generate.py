@@ -29,7 +29,7 @@ DEPLOYS = """
     plain,quick,defaults,api:move-early,wait
     pair,quick,defaults,api:maint-on,stop,maint-off,wait
     pair,daily,defaults,api:maint-on,stop,maint-off,start,wait
-    plain,slow,defaults,api:hang,maint-on,maint-off,wait
+    plain,daily,defaults,api:hang,maint-on,maint-off,wait
     fail-open,quick,defaults,api:maint-on,fail,maint-off,wait
     plain,daily,thresholds,api:maint-on,stop,maint-off,start,wait
     plain,slow,thresholds,api:maint-on,stop,start,maint-off,wait

@@ -1,0 +1,47 @@
+"""Reads `accepted.txt`, whose header describes the format."""
+
+import configparser
+import fnmatch
+import re
+import sys
+from pathlib import Path
+
+from generate import FACTS
+
+ACCEPTED = Path(__file__).with_name("accepted.txt")
+UPGRADES = Path(__file__).resolve().parents[3] / "src/manual/upgrades.md"
+
+
+class AcceptedKinds:
+    def __init__(self, version):
+        """Validates all entries, and retains those for the old `version`."""
+        parser = configparser.ConfigParser(interpolation=None)
+        parser.read_string(ACCEPTED.read_text(), ACCEPTED.name)
+        manual, self.patterns = " ".join(UPGRADES.read_text().split()), []
+        for title in parser.sections():
+            entry, place = parser[title], f"{ACCEPTED.name}: [{title}]"
+            if set(entry) != {"versions", "reason", "upgrades", "kinds"} or not all(entry.values()):
+                sys.exit(f"{place}: an entry needs exactly the keys versions, reason, upgrades and kinds")
+            if " ".join(entry["upgrades"].split()) not in manual:
+                sys.exit(f"{place}: {UPGRADES.name} does not contain {entry['upgrades']!r}")
+            for line in filter(None, entry["kinds"].splitlines()):
+                words = line.split()
+                if words[2:5:2] != ["->", "if"]:
+                    sys.exit(f"{place}: {line!r} does not have the form `OBSERVATION OLD -> NEW if FACT...`")
+                for fact in re.findall(r"[^!| ]+", " ".join(words[5:])):
+                    if not has_match(fact, FACTS):
+                        sys.exit(f"{place}: {fact!r} is not one of the facts {', '.join(FACTS)}")
+                if version in entry["versions"].split():
+                    self.patterns.append((title, words[:4], words[5:]))
+
+    def find_title(self, difference):
+        """Returns the title of the first entry that accepts the difference, or `None`."""
+        words, facts = difference.change.split(), difference.sequence.list_facts()
+        for title, change, conditions in self.patterns:
+            is_same_change = all(has_match(pattern, [word]) for pattern, word in zip(change, words, strict=True))
+            if is_same_change and all(has_match(pattern, facts) for pattern in conditions):
+                return title
+
+
+def has_match(pattern, words):
+    return pattern.startswith("!") != any(fnmatch.filter(words, it) for it in pattern.removeprefix("!").split("|"))
