@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lictor_base::model::address::Address;
+use lictor_base::model::check::redacted_first_line;
 use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::external::ProbeNetworks;
 use lictor_base::model::health::HealthStatus;
@@ -117,7 +118,11 @@ impl<'a> CaveatFinder<'a> {
             } else {
                 return None;
             };
-            Some((&**instance, Caveat { kind, text }))
+            let failed = instance
+                .checks()
+                .find(|it| kind == CaveatKind::Starting && it.retrying_since.is_some());
+            let failure = failed.map(|it| redacted_first_line(it.texts().summarize()));
+            Some((&**instance, Caveat { kind, text, failure }))
         });
         caveats.collect()
     }

@@ -49,6 +49,9 @@ pub struct Caveat {
     pub kind: CaveatKind,
     /// The reason, or what the operator should do.
     pub text: String,
+    /// The first line of the output, if the instance is starting and a run of a check has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +65,7 @@ pub enum CaveatKind {
     /// DNS cannot serve its address.
     #[serde(rename = "bad address")]
     BadAddress,
-    /// It is critical only because a check has not run yet.
+    /// It is critical only because of checks whose target still has time to start.
     #[serde(rename = "starting")]
     Starting,
     /// Its source cannot confirm its health. This also stands for the kinds of later versions.

@@ -206,6 +206,7 @@ fn print_service(
             fetch_if_available(client, "/v1/catalog/services")?;
         return Err(unknown_service_error(name, services.keys().map(String::as_str)));
     };
+    service.count_failed_starts();
     // A held instance need not be registered. Consul and older servers lack this route.
     let request = get("/v1/catalog/failover").with_param("name", Some(folded));
     let failovers: Vec<FailoverReport> = client.fetch_json(&request).unwrap_or_default();

@@ -313,6 +313,16 @@ impl ServiceStatusReport {
         }
     }
 
+    /// Counts a starting instance as failed once a run has failed, so that a deploy which asks about
+    /// this service stops at a broken release.
+    pub(super) fn count_failed_starts(&mut self) {
+        if self.instances.iter().filter_map(|it| it.caveat.as_ref()).any(|it| it.failure.is_some())
+        {
+            let is_in_dns = self.instances.iter().any(|it| it.in_dns);
+            self.state = if is_in_dns { ServiceState::Degraded } else { ServiceState::Down };
+        }
+    }
+
     /// Returns whether an instance is starting, or a failover excludes one.
     pub(super) fn has_unplanned_exclusion(&self) -> bool {
         let mut causes = self.instances.iter().flat_map(|it| &it.checks).map(|it| it.cause);

@@ -93,7 +93,7 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
         (false, _) => "no: check failed",
     };
     let output = check.map_or("", HealthCheck::one_line_summary);
-    let output = caveat.map_or(output, |it| &it.text);
+    let output = caveat.map_or(output, |it| it.failure.as_ref().unwrap_or(&it.text));
     let health = caveat.and_then(|it| it.kind.unknown_health()).unwrap_or(state);
     row(&[id, node, &address, health, in_dns, &format_source(instance), output])
 }
