@@ -143,6 +143,8 @@ pub(crate) struct FakeCluster {
     pub(crate) has_leader: AtomicBool,
     /// The commands applied so far, in order.
     pub(crate) applied: Mutex<Vec<Command>>,
+    /// If set, receives the catalog after each command.
+    pub(crate) versions: Mutex<Option<Vec<Catalog>>>,
     /// If set, the next proposal panics.
     pub(crate) should_panic: AtomicBool,
     /// If set, the next proposal is refused for a transient reason.
@@ -172,6 +174,7 @@ impl FakeCluster {
             started: Instant::now(),
             has_leader: AtomicBool::new(true),
             applied: Mutex::default(),
+            versions: Mutex::default(),
             should_panic: AtomicBool::new(false),
             should_refuse: AtomicBool::new(false),
             denied_service: Mutex::default(),
@@ -193,6 +196,9 @@ impl FakeCluster {
         publisher.publish_changes(View::new(catalog.clone()), &changes);
         publisher.queue_version(CatalogVersion::after_command(catalog, &changes, None));
         self.applied.lock().unwrap().push(command);
+        if let Some(versions) = &mut *self.versions.lock().unwrap() {
+            versions.push(catalog.clone());
+        }
         reply
     }
 

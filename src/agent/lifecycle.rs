@@ -5,7 +5,7 @@
 //!
 //! | event | phase | meanwhile, the catalog has | grace |
 //! |---|---|---|---|
-//! | `MaintenanceEnded` | `Returning` | a maintenance check | 30 s |
+//! | `MaintenanceEnded` | `Returning` | a maintenance check, for one run; then as for `New` | 30 s |
 //! | `Expired` | `Unknown` | the old result, for a second | none |
 //! | any other, with a healthy `status` | `Starting` | that status, for an interval | an interval, or as for `New` |
 //! | `Changed` | `Starting` | the old result | an interval, with a threshold or a primary |
@@ -16,7 +16,7 @@
 //! | `New` | `Starting` | a critical check without a result | 30 s |
 //!
 //! "An interval" is at most 30 s. A check without a result raises no alarm, and `sync::startup`
-//! keeps it from causing a failover.
+//! gives it a grace in the catalog, so that it causes no failover.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -41,11 +41,13 @@ pub(crate) struct Lifecycle {
     started: Option<Now>,
     /// Until when a `Starting` check keeps a healthy status despite failures.
     trust_end: Now,
-    pub(crate) grace_end: Now,
+    grace_end: Now,
     /// Whether a run has finished since that event.
     pub(crate) has_run: bool,
     /// Whether the agent started with this check, and its target has not responded since.
     pub(crate) is_booting: bool,
+    /// Whether this alias of a primary is critical because its target is in maintenance.
+    pub(crate) mirrors_maintenance: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -136,13 +138,6 @@ impl Lifecycle {
         Self { phase, started: Some(now), trust_end, grace_end, has_run: false, ..*life }
     }
 
-    /// Makes a new check share the grace of a primary that is starting, which ends at `end`. The
-    /// check keeps at least its own short grace, and so its threshold, but gets no second one after
-    /// the agent's start.
-    pub(crate) fn share_grace(self, end: Now) -> Self {
-        Self { grace_end: end.max(self.trust_end), is_booting: false, ..self }
-    }
-
     /// Returns the state after a run, and the status that the check takes, if any.
     pub(crate) fn finish_run(
         check: &LocalCheck,
@@ -150,7 +145,11 @@ impl Lifecycle {
         result: HealthStatus,
         now: Now,
     ) -> (Self, Option<HealthStatus>) {
-        let life = Self { has_run: true, ..check.life };
+        let phase = match check.life.phase {
+            Phase::Moved | Phase::Returning => Phase::Starting,
+            phase => phase,
+        };
+        let life = Self { phase, has_run: true, ..check.life };
         if result != Critical {
             let status = threshold.record_result(result);
             let phase = if status.is_some() { Phase::Settled } else { life.phase };
@@ -161,21 +160,33 @@ impl Lifecycle {
         if life.phase == Phase::Settled && !is_early {
             return (life, threshold.record_result(result));
         }
-        if !is_early {
+        // A streak that has outlasted the maintenance must not outlast a failure.
+        if !is_early || threshold.streak != ResultStreak::Empty {
             threshold.streak = ResultStreak::Failures(u32::MAX);
         }
-        let (phase, status) = match life.phase {
-            _ if life.grace_end <= now => (Phase::Settled, Some(Critical)),
-            Phase::Starting if check.status != Critical && now < life.trust_end => {
-                (Phase::Starting, None)
-            }
-            Phase::Moved => (Phase::Starting, Some(Critical)),
-            phase => (phase, Some(Critical)),
-        };
-        // The grace after maintenance also counts as the one after the agent's start.
-        let is_booting =
-            life.is_booting && (life.phase, phase) != (Phase::Returning, Phase::Settled);
-        (Self { phase, is_booting, ..life }, status)
+        if life.grace_end <= now {
+            // The grace after maintenance also counts as the one after the agent's start.
+            let has_had_grace =
+                life.started.is_some_and(|it| FIRST_RUN_MAX <= life.grace_end.since(it));
+            let is_booting = life.is_booting && !has_had_grace;
+            return (Self { phase: Phase::Settled, is_booting, ..life }, Some(Critical));
+        }
+        let is_trusted =
+            check.life.phase == Phase::Starting && check.status != Critical && now < life.trust_end;
+        (life, (!is_trusted).then_some(Critical))
+    }
+
+    /// Returns how long a check that is in its grace may still take to pass. Its last run can begin
+    /// at the end of the grace, and `success_before_passing` can require more.
+    pub(crate) fn time_to_pass(check: &LocalCheck, now: Now) -> Option<Duration> {
+        let LocalCheck { definition, life, .. } = check;
+        let timing = definition.probe.timing()?;
+        let runs = definition.success_before_passing.max(1);
+        let run_time = timing
+            .interval
+            .saturating_mul(runs - 1)
+            .saturating_add(timing.timeout.saturating_mul(runs));
+        (now < life.grace_end).then(|| life.grace_end.since(now).saturating_add(run_time))
     }
 
     /// Returns the state in which a slow check becomes critical after `OLD_RESULT_TIME`, or `None`

@@ -165,12 +165,16 @@ impl CheckTracker {
         Some((life, status))
     }
 
-    /// Forgets a check's results, and runs it now instead of any run in progress.
-    pub(crate) fn restart(&mut self, id: &CheckId, now: Now) {
+    /// Runs a check now instead of any run in progress. The next result continues `streak`.
+    pub(crate) fn restart(&mut self, id: &CheckId, streak: ResultStreak, now: Now) {
         let Some(run) = self.checks.get_mut(id) else { return };
         run.cancel_run();
-        run.threshold.streak = ResultStreak::Empty;
+        run.threshold.streak = streak;
         self.schedule.restart(id, now);
+    }
+
+    pub(crate) fn streak(&self, id: &CheckId) -> ResultStreak {
+        self.checks.get(id).map_or(ResultStreak::Empty, |run| run.threshold.streak)
     }
 
     pub(crate) fn run_now(&mut self, id: &CheckId, now: Now) {

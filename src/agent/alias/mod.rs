@@ -15,6 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use lictor_base::model::cause::CheckCause;
+use lictor_base::model::check::maintenance_check_ids;
 use lictor_base::model::definition::Probe;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::ALIASED_NODES_MAX;
@@ -34,10 +36,29 @@ pub(crate) struct AliasState {
     /// The worst status among the aliased checks.
     pub(crate) status: HealthStatus,
     pub(crate) output: String,
-    /// Whether the alias only keeps its previous status, because that of its target is unknown.
-    is_provisional: bool,
-    /// Whether the alias is critical only because of checks that have had no result yet.
-    awaits_first_result: bool,
+    /// `None` if the alias only keeps its previous status, because that of its target is unknown.
+    stage: Option<Stage>,
+    mirrors_maintenance: bool,
+}
+
+/// How conclusive the status of a check is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Stage {
+    /// The check is critical, and has not run yet.
+    Starting,
+    /// The check has failed a run, but its target still has time to start.
+    Retrying,
+    Settled,
+}
+
+impl Stage {
+    fn new(awaits_first_result: bool, is_retrying: bool) -> Self {
+        match (awaits_first_result, is_retrying) {
+            (true, false) => Self::Starting,
+            (true, true) => Self::Retrying,
+            (false, _) => Self::Settled,
+        }
+    }
 }
 
 /// Indexes the local alias checks and the checks that they may mirror, so that re-evaluating the
@@ -109,16 +130,16 @@ pub(crate) fn reevaluate_alias_checks(
     let mut is_changed = false;
     for (id, state) in states {
         let Some(check) = local.checks.get_mut(&id) else { continue };
-        let phase = match (state.is_provisional, state.awaits_first_result) {
-            (true, _) => check.life.phase,
-            (false, true) => Phase::Starting,
-            (false, false) => Phase::Settled,
-        };
-        if check.life.phase != phase || check.status != state.status || check.output != state.output
-        {
+        let mut life = check.life;
+        if let Some(stage) = state.stage {
+            life.phase = if stage == Stage::Settled { Phase::Settled } else { Phase::Starting };
+            life.has_run = stage == Stage::Retrying;
+            life.mirrors_maintenance = state.mirrors_maintenance;
+        }
+        if check.life != life || check.status != state.status || check.output != state.output {
             let check = Arc::make_mut(check);
             check.set_status(state.status);
-            (check.output, check.life.phase) = (state.output, phase);
+            (check.output, check.life) = (state.output, life);
             is_changed = true;
         }
     }
@@ -167,7 +188,8 @@ struct MirroredCheck<'a> {
     local: Option<&'a LocalCheck>,
     is_service_check: bool,
     status: HealthStatus,
-    awaits_first_result: bool,
+    stage: Stage,
+    is_maintenance: bool,
     name: &'a str,
     output: &'a str,
     /// Whether the alias must not reveal the name and output.
@@ -190,7 +212,8 @@ impl<'a> MirroredCheck<'a> {
             local: Some(check),
             is_service_check: check.definition.service_id.is_some(),
             status: check.status,
-            awaits_first_result: check.awaits_first_result(),
+            stage: Stage::new(check.awaits_first_result(), check.is_retrying()),
+            is_maintenance: check.definition.probe == Probe::Maintenance,
             name: &check.definition.name,
             output: &check.output,
             is_hidden: false,
@@ -198,8 +221,7 @@ impl<'a> MirroredCheck<'a> {
     }
 
     fn is_local_node_maintenance(&self) -> bool {
-        !self.is_service_check
-            && self.local.is_some_and(|check| check.definition.probe == Probe::Maintenance)
+        self.is_maintenance && !self.is_service_check && self.local.is_some()
     }
 }
 
@@ -220,7 +242,7 @@ impl<'a> AliasResolver<'a> {
                 continue;
             };
             let found = self.find_mirrored_checks(check, node, service);
-            let is_provisional = !matches!(found, Err(AliasError::Critical(_)));
+            let stage = matches!(found, Err(AliasError::Critical(_))).then_some(Stage::Settled);
             let (status, output) = match found {
                 Ok(found) => {
                     for mut next in found {
@@ -241,24 +263,38 @@ impl<'a> AliasResolver<'a> {
                 Err(AliasError::NodeUnavailable) => (check.status, check.output.clone()),
                 Err(AliasError::TokenUnavailable) => (check.status, UNRESOLVED_OUTPUT.to_owned()),
             };
-            return AliasState { status, output, is_provisional, awaits_first_result: false };
+            return AliasState { status, output, stage, mirrors_maintenance: false };
         }
-        // The maintenance of this node already excludes its primaries from DNS. A critical alias
-        // would also cause a permanent failover.
+        let is_in_maintenance = targets.iter().any(|target| self.is_in_maintenance(target));
+        // The maintenance of this node already excludes its primaries from DNS. With servers up to
+        // 0.17.0, a critical alias would also cause a permanent failover.
         targets.retain(|target| !(target.is_local_node_maintenance() && self.guards_primary(root)));
         let count = targets.len();
         targets.retain(|target| target.local.is_none_or(|check| !check.life.is_pending()));
-        let state = combine_into_worst_status(&targets);
+        let mut state = combine_into_worst_status(&targets);
+        state.mirrors_maintenance = is_in_maintenance
+            && state.status == HealthStatus::Critical
+            && self.guards_primary(root);
         // While a mirrored check awaits its result, the others can only make the alias worse.
         match self.local.checks.get(root) {
             Some(alias) if targets.len() < count && state.status < alias.status => AliasState {
                 status: alias.status,
                 output: alias.output.clone(),
-                is_provisional: true,
-                awaits_first_result: false,
+                stage: None,
+                mirrors_maintenance: false,
             },
             Some(_) | None => state,
         }
+    }
+
+    /// The local checks do not include those of cluster maintenance.
+    fn is_in_maintenance(&self, target: &MirroredCheck<'_>) -> bool {
+        let owner = target.local.map(|check| check.definition.service_id.as_ref());
+        let ids = owner.into_iter().flat_map(maintenance_check_ids);
+        let mut stored = ids.filter_map(|id| self.local.cluster_maintenance.get(&*id));
+        target.is_maintenance
+            || (target.status == HealthStatus::Critical
+                && stored.any(|it| it.cause() == CheckCause::Maintenance))
     }
 
     fn guards_primary(&self, alias: &CheckId) -> bool {
@@ -356,7 +392,8 @@ impl<'a> AliasResolver<'a> {
             local: None,
             is_service_check: check.service.is_some(),
             status: check.status,
-            awaits_first_result: check.has_result == Some(false),
+            stage: Stage::new(check.has_result == Some(false), check.retrying_since.is_some()),
+            is_maintenance: check.counts_as_maintenance() && !check.cause().is_failover(),
             name: &check.name,
             output: &check.output,
             is_hidden: false,
@@ -371,8 +408,8 @@ fn combine_into_worst_status(targets: &[MirroredCheck<'_>]) -> AliasState {
         return AliasState {
             status: HealthStatus::Passing,
             output: "No checks found.".to_owned(),
-            is_provisional: false,
-            awaits_first_result: false,
+            stage: Some(Stage::Settled),
+            mirrors_maintenance: false,
         };
     };
     let MirroredCheck { status, name, output, is_hidden, .. } = *worst;
@@ -383,10 +420,9 @@ fn combine_into_worst_status(targets: &[MirroredCheck<'_>]) -> AliasState {
             format!("Aliased check {name:?} failing: {output}")
         }
     };
-    let mut critical = targets.iter().filter(|check| check.status == HealthStatus::Critical);
-    let awaits_first_result =
-        status == HealthStatus::Critical && critical.all(|check| check.awaits_first_result);
-    AliasState { status, output, is_provisional: false, awaits_first_result }
+    let critical = targets.iter().filter(|check| check.status == HealthStatus::Critical);
+    let stage = critical.map(|check| check.stage).max().or(Some(Stage::Settled));
+    AliasState { status, output, stage, mirrors_maintenance: false }
 }
 
 const HIDDEN_OUTPUT: &str =

@@ -1,19 +1,58 @@
-//! Keeps the sync working with servers up to version 0.7.0, which publish no command level.
+//! Keeps the sync working with older servers. Those up to version 0.17.0 store no grace in a check.
 //!
-//! The agent sends such a server all fields, and reads the catalog back to find those that were
-//! dropped. It then rewrites the affected entries only once per `RETRY_INTERVAL`. Almost every
-//! check has settings, so they have the longer `SETTINGS_RETRY_INTERVAL`.
+//! Servers up to version 0.7.0 publish no command level. The agent sends such a server all fields,
+//! and reads the catalog back to find those that were dropped. It then rewrites the affected entries
+//! only once per `RETRY_INTERVAL`. Almost every check has settings, so they have the longer
+//! `SETTINGS_RETRY_INTERVAL`.
 //!
 //! This also applies if a server has published a higher level than the leader enforces.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use lictor_base::model::check::is_maintenance_id;
+use lictor_base::model::health::HealthStatus::Critical;
+use lictor_base::model::name::ServiceId;
 use lictor_base::model::time::Now;
-use lictor_state::catalog::command::Registration;
+use lictor_state::catalog::command::{CheckRegistration, Registration};
 use lictor_state::catalog::fields::{VersionedField, VersionedRow as _};
+use lictor_state::catalog::state::NodeEntry;
 use lictor_state::catalog::{CommandLevel, Reply, View};
 use lictor_state::cluster::{ProposeError, ProposeFuture};
+
+use crate::lifecycle::find_primary_guards;
+use crate::{LocalCheck, LocalView};
+
+/// Returns whether a failed run after maintenance must stay out of the catalog, because the servers
+/// would remove the standby from DNS.
+pub(crate) fn must_stay_in_maintenance(
+    check: &LocalCheck,
+    local: &LocalView,
+    level: CommandLevel,
+) -> bool {
+    level < CommandLevel::GRACE && find_primary_guards(local).contains(&check.definition.service_id)
+}
+
+/// Removes the graces from `checks`, and returns the primaries that need `AwaitStartup` instead.
+/// That command covers only an instance that serves. A standby that begins to serve between it and
+/// the check's own command is therefore held.
+pub(super) fn take_graces<'a>(
+    checks: impl Iterator<Item = &'a mut CheckRegistration>,
+    entry: Option<&NodeEntry>,
+) -> BTreeSet<ServiceId> {
+    let (mut starting, mut failed) = (BTreeSet::new(), BTreeSet::new());
+    for check in checks.filter(|it| it.status == Critical && !is_maintenance_id(it.id.as_str())) {
+        let affected = if check.grace.take().is_some() { &mut starting } else { &mut failed };
+        match &check.service_id {
+            Some(id) => affected.extend([id.clone()]),
+            None => affected.extend(entry.iter().flat_map(|it| it.services.keys().cloned())),
+        }
+    }
+    let is_primary =
+        |id: &ServiceId| entry.and_then(|it| it.services.get(id)).is_some_and(|it| !it.failback.0);
+    starting.retain(|id| is_primary(id) && !failed.contains(id));
+    starting
+}
 
 /// Tracks the fields that the servers dropped from this agent's registrations.
 #[derive(Debug, Default)]

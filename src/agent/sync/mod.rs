@@ -25,7 +25,7 @@ pub(crate) mod fields;
 
 pub(crate) mod foreign;
 
-mod legacy;
+pub(crate) mod legacy;
 
 pub(crate) mod log;
 
@@ -60,7 +60,7 @@ use lictor_state::catalog::state::NodeEntry;
 use crate::lifecycle::Phase;
 use crate::maintenance::is_service_maintenance_check;
 use crate::sync::fields::without_ignored_fields;
-use crate::sync::withhold::{RegistrationFilter, RemovalFilter};
+use crate::sync::withhold::{RemovalFilter, is_registration_withheld};
 use crate::{LocalCheck, LocalView};
 
 /// The local state that the catalog should match.
@@ -79,6 +79,8 @@ pub(crate) struct DesiredState<'a> {
 pub(crate) struct SyncPlan {
     /// Registers the node if it is missing or differs. Must be applied before the other commands.
     pub(crate) node_registration: Option<Command>,
+    /// The primaries for which the agent asks the standbys to wait, before it proposes `commands`.
+    pub(crate) awaited_primaries: BTreeSet<ServiceId>,
     /// Service and check updates. Critical node checks go first, and the others in any order.
     pub(crate) commands: Vec<Command>,
     /// Registers the checks that did not fit into their service's command, and removes checks. Must
@@ -88,6 +90,13 @@ pub(crate) struct SyncPlan {
     pub(crate) deferred_outputs: BTreeSet<CheckId>,
     /// Services whose tags were overridden in the catalog, and must be updated locally.
     pub(crate) adopted: Vec<AdoptedTags>,
+}
+
+impl SyncPlan {
+    fn checks_mut(&mut self) -> impl Iterator<Item = &mut CheckRegistration> {
+        let commands = self.commands.iter_mut().chain(&mut self.final_commands);
+        commands.flat_map(Command::registrations_mut).flat_map(|it| &mut it.checks)
+    }
 }
 
 /// A service whose tags another client changed in the catalog, as `enable_tag_override` allows.
@@ -167,17 +176,15 @@ impl SyncScope {
 
     /// Selects the checks of `scope` that only the catalog has. The command that removes one may name
     /// only its service, and becomes obsolete if that service is registered again. Also selects the
-    /// pending and withheld checks, which must accompany their service if it is registered before
-    /// their result.
+    /// pending checks, which must accompany their service if it is registered before their result.
     pub(crate) fn add_unsettled_checks(
         &mut self,
         scope: &Self,
         entry: &NodeEntry,
         local: &LocalView,
     ) {
-        let filter = RegistrationFilter::new(Some(entry), local, scope);
         let is_unsettled = |id: &&CheckId| match local.checks.get(*id) {
-            Some(check) => check.life.is_pending() || filter.is_withheld(check),
+            Some(check) => check.life.is_pending(),
             None => entry.checks.contains_key(*id),
         };
         self.checks.extend(scope.checks.iter().filter(is_unsettled).cloned());
@@ -239,9 +246,7 @@ pub(crate) fn plan_sync(
         diff.node_registration =
             Some(build_register_command(desired, Some(node_info), None, Vec::new()));
     }
-    let filter = RegistrationFilter::new(entry.map(Arc::as_ref), desired.local, scope);
-    let mut checks =
-        collect_differing_checks(entry, desired, scope, &filter, &mut diff.deferred_outputs);
+    let mut checks = collect_differing_checks(entry, desired, scope, &mut diff.deferred_outputs);
     let (services, moved) = (scope.services.iter(), scope.moved_services(desired.local));
     for (id, local) in services.filter_map(|id| desired.local.services.get_key_value(id)) {
         let before = entry.and_then(|entry| entry.services.get(id));
@@ -274,8 +279,6 @@ pub(crate) fn plan_sync(
                 is_existing && is_service_maintenance_check(desired.local, &check.id)
             });
         checks.insert(Some(id.clone()), separate);
-        let maintenance = filter.plan_maintenance(id).filter(|_| !is_existing);
-        let own = maintenance.into_iter().chain(own).collect();
         let mut chunks = split_checks_by_command_size(own).into_iter();
         let first_chunk = chunks.next().unwrap_or_default();
         diff.commands.push(build_register_command(desired, None, Some(service), first_chunk));
@@ -299,13 +302,12 @@ fn collect_differing_checks(
     entry: Option<&Arc<NodeEntry>>,
     desired: &DesiredState<'_>,
     scope: &SyncScope,
-    filter: &RegistrationFilter<'_>,
     outputs: &mut BTreeSet<CheckId>,
 ) -> BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> {
     let mut checks: BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> = BTreeMap::new();
     for id in &scope.checks {
         let Some(local) = desired.local.checks.get(id) else { continue };
-        if filter.is_withheld(local) {
+        if entry.is_some_and(|entry| is_registration_withheld(local, entry, desired.local)) {
             continue;
         }
         let state = to_check_registration(local);
@@ -467,6 +469,7 @@ fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
     let definition = &local.definition;
     let status = if local.life.is_pending() { HealthStatus::Critical } else { local.status };
     let looks_new = local.awaits_first_result()
+        || local.life.phase == Phase::Returning
         || (status == HealthStatus::Critical
             && !local.has_passed_before
             && local.output.is_empty());
@@ -483,7 +486,8 @@ fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
         has_result: looks_new.then_some(local.life.phase == Phase::Settled),
         is_retrying: local.is_retrying(),
         grace: None,
-        mirrors_maintenance: false,
+        mirrors_maintenance: local.life.mirrors_maintenance
+            && definition.probe.alias_target().is_some(),
         settings: definition.probe.check_settings(),
     }
 }

@@ -9,7 +9,7 @@ use futures_util::future::OptionFuture;
 use futures_util::{StreamExt, stream};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::SYNC_COMMANDS_MAX;
-use lictor_base::model::name::CheckId;
+use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
@@ -33,7 +33,7 @@ use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
 use crate::sync::principal::PrincipalSelector;
 use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::repair::RepairSchedule;
-use crate::sync::startup::{find_starting_primaries, find_unverified_checks};
+use crate::sync::startup::{GracePlanner, find_unverified_checks};
 use crate::sync::timer::{SyncOutcome, SyncTimer};
 use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
 use crate::task::{ActionRequest, AgentAction};
@@ -227,7 +227,9 @@ impl CatalogSyncer {
                 (plan, scope) = self.plan_next_sync(due, SyncExtent::Full);
             }
         }
-        let SyncPlan { commands, final_commands, deferred_outputs, adopted, .. } = plan;
+        let SyncPlan {
+            commands, final_commands, deferred_outputs, adopted, awaited_primaries, ..
+        } = plan;
         self.request_local_tag_update(&adopted);
         // If the node is in the catalog, continue despite a refusal: a token without `node:write` may
         // still register services, and the servers register the node themselves when its agent joins.
@@ -242,7 +244,7 @@ impl CatalogSyncer {
                 &self.local.load(),
             )));
         }
-        let mut result = self.request_time_for_starting_primaries(&commands).await;
+        let mut result = self.request_time_for_primaries(awaited_primaries).await;
         // An instance that returns after a leave must not be healthy before its node's checks exist.
         let (first, rest) = commands.into_iter().partition(registers_critical_node_check);
         for commands in [first, rest] {
@@ -265,15 +267,12 @@ impl CatalogSyncer {
         SyncReport { outcome, deferred_outputs, scope }
     }
 
-    async fn request_time_for_starting_primaries(&self, commands: &[Command]) -> SyncOutcome {
-        let is_supported = CommandLevel::FAILOVER <= self.proposer.command_level();
-        let Some(planned) = self.baseline.as_ref().filter(|_| is_supported) else {
+    async fn request_time_for_primaries(&self, primaries: BTreeSet<ServiceId>) -> SyncOutcome {
+        if self.proposer.command_level() < CommandLevel::FAILOVER {
             return SyncOutcome::InSync;
-        };
-        let synced_for = self.synced_since.map(|since| self.clock.now().since(since));
-        for id in find_starting_primaries(commands, &planned.entry, &planned.local, synced_for) {
-            let request =
-                FailoverAction::AwaitStartup(self.options.node.clone(), id.clone()).into();
+        }
+        for id in primaries {
+            let request = FailoverAction::AwaitStartup(self.options.node.clone(), id).into();
             let principal = self.principal_selector().select(&request).await;
             // A refusal, as for an instance that is not registered yet, must not delay the sync.
             if self.proposer.propose(&principal, request).await.is_err_and(|it| is_transient(&it)) {
@@ -340,6 +339,13 @@ impl CatalogSyncer {
         scope.extend(SyncScope::from_checks(due));
         let mut plan = self.plan_for_scope(entry.as_ref(), &local, due, &scope);
         let (before, now) = (self.baseline.take(), self.clock.now());
+        GracePlanner {
+            entry: entry.as_deref(),
+            local: &local,
+            synced_since: self.synced_since,
+            now,
+        }
+        .add_graces(&mut plan, self.proposer.command_level());
         self.baseline = entry.map(|entry| {
             let mut pending =
                 SyncScope::from_commands(plan.commands.iter().chain(&plan.final_commands));

@@ -13,77 +13,26 @@ use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::lifecycle::Phase;
-use crate::sync::SyncScope;
 use crate::{LocalCheck, LocalView};
 
-/// Keeps a check out of the catalog until it has a result.
-pub(super) struct RegistrationFilter<'a> {
-    entry: Option<&'a NodeEntry>,
-    local: &'a LocalView,
-    /// One awaited check of each owner that is starting after maintenance.
-    returning: BTreeMap<Option<&'a ServiceId>, &'a LocalCheck>,
-    has_returning_primary: bool,
-}
-
-impl<'a> RegistrationFilter<'a> {
-    /// `scope` must include all pending checks.
-    pub(super) fn new(
-        entry: Option<&'a NodeEntry>,
-        local: &'a LocalView,
-        scope: &SyncScope,
-    ) -> Self {
-        let checks = scope.checks.iter().filter_map(|id| local.checks.get(id));
-        let checks = checks.filter(|check| check.life.phase == Phase::Returning);
-        let returning = checks.map(|it| (it.definition.service_id.as_ref(), &**it)).collect();
-        let mut filter = Self { entry, local, returning, has_returning_primary: false };
-        filter.has_returning_primary = !filter.returning.is_empty()
-            && local.services.keys().any(|id| filter.is_returning_primary(id));
-        filter
-    }
-
-    /// A new instance is registered with its pending checks as critical, so that it does not resolve
-    /// before they pass, unless [`Self::plan_maintenance`] covers it.
-    pub(super) fn is_withheld(&self, check: &LocalCheck) -> bool {
-        let owner = check.definition.service_id.as_ref();
-        let is_new = check.awaits_first_result() || check.life.phase == Phase::Added;
-        // A critical check would make the standby that serves meanwhile wait for the primary.
-        if is_new && owner.map_or(self.has_returning_primary, |id| self.is_returning_primary(id)) {
-            return true;
-        }
-        check.life.is_pending()
-            && (self.find_awaited_check(owner).is_some() || self.is_in_catalog(owner))
-    }
-
-    /// Returns the maintenance check with which a starting instance enters the catalog, as after a
-    /// leave.
-    pub(super) fn plan_maintenance(&self, id: &ServiceId) -> Option<CheckRegistration> {
-        let check = build_ending_maintenance(Some(id), self.find_awaited_check(Some(id))?)?;
-        (!self.local.checks.contains_key(&check.id)).then_some(check)
-    }
-
-    fn find_awaited_check(&self, owner: Option<&ServiceId>) -> Option<&LocalCheck> {
-        self.returning.get(&owner).or_else(|| self.returning.get(&None)).copied()
-    }
-
-    fn is_returning_primary(&self, id: &ServiceId) -> bool {
-        self.find_awaited_check(Some(id)).is_some()
-            && self.local.services.get(id).is_some_and(|it| !it.definition.failback.0)
-    }
-
-    /// Returns whether the catalog has the instance, or any instance of the node.
-    fn is_in_catalog(&self, owner: Option<&ServiceId>) -> bool {
-        let Some(entry) = self.entry else { return false };
-        let has_instance = |id: &ServiceId| {
-            let both = entry.services.get(id).zip(self.local.services.get(id));
-            both.is_some_and(|(stored, own)| stored.name == own.definition.name)
-        };
-        match owner {
+/// Returns whether a check stays out of the catalog until it has a result. A new instance is
+/// registered with its pending checks as critical, so that it does not resolve before they pass.
+pub(super) fn is_registration_withheld(
+    check: &LocalCheck,
+    entry: &NodeEntry,
+    local: &LocalView,
+) -> bool {
+    let has_instance = |id: &ServiceId| {
+        let both = entry.services.get(id).zip(local.services.get(id));
+        both.is_some_and(|(stored, own)| stored.name == own.definition.name)
+    };
+    check.life.is_pending()
+        && match &check.definition.service_id {
             Some(id) => has_instance(id),
             // A server without services of its own still has the service `consul`.
-            None if self.local.services.is_empty() => !entry.services.is_empty(),
+            None if local.services.is_empty() => !entry.services.is_empty(),
             None => entry.services.keys().any(has_instance),
         }
-    }
 }
 
 /// Retains a failing check or a maintenance check in the catalog while the checks that take its
@@ -168,6 +117,7 @@ fn build_ending_maintenance(
     CheckRegistration::for_maintenance(owner, ENDING_MAINTENANCE_NAME, notes)
 }
 
+/// Only [`super::legacy::must_stay_in_maintenance`] leads to this state.
 fn has_failed_rerun(check: &LocalCheck) -> bool {
     check.life.phase == Phase::Returning && check.life.has_run
 }

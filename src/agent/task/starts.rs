@@ -41,7 +41,6 @@ impl AgentTask {
         states: &BTreeMap<CheckId, PersistedCheckState>,
     ) {
         let (guards, wall) = (find_primary_guards(&self.local), wall_time());
-        let mut added = Vec::new();
         for (id, check) in &self.local.checks.clone() {
             let (definition, mut life) = (&check.definition, check.life);
             let is_periodic = definition.probe.timing().is_some();
@@ -51,11 +50,8 @@ impl AgentTask {
             let is_recent =
                 |at: Now| wall.since(at).max(at.since(wall)) <= result_lifetime(definition);
             let is_away = is_in_local_maintenance(&self.local, definition.service_id.as_ref());
-            let guards_primary = guards.contains(&definition.service_id);
             let event =
                 match states.get(id).and_then(|it| it.last_run.as_ref()).filter(|_| is_periodic) {
-                    // A critical check would make the standby that serves wait for the primary.
-                    _ if is_periodic && is_away && guards_primary => StartEvent::MaintenanceEnded,
                     Some(run)
                         if definition.initial_status.is_none()
                             && run.endpoint.is_some()
@@ -68,25 +64,14 @@ impl AgentTask {
                         self.tracker.resume_last_result(id, run.at, run.streak);
                         continue;
                     }
-                    // The instance stays in maintenance, so that a standby keeps serving.
-                    Some(run) if run.is_returning => StartEvent::MaintenanceEnded,
+                    Some(run) if run.is_returning => {
+                        self.tracker.resume_last_result(id, run.at, run.streak);
+                        StartEvent::MaintenanceEnded
+                    }
                     Some(_) => StartEvent::Expired,
                     None => StartEvent::Booted,
                 };
-            self.start_check(id, event, guards_primary);
-            if is_periodic && event == StartEvent::Booted && check.status == Critical {
-                added.push((id.clone(), definition.service_id.clone()));
-            }
-        }
-        // A check without a stored result was added while its primary was starting.
-        let returning = find_returning_owners(&self.local);
-        for (id, owner) in added.iter().filter(|(_, owner)| guards.contains(owner)) {
-            if let Some(end) =
-                find_shared_grace(&returning, |it| guards.contains(it), owner.as_ref())
-            {
-                self.start_check(id, StartEvent::Added, true);
-                self.share_grace(id, end);
-            }
+            self.start_check(id, event, guards.contains(&definition.service_id));
         }
     }
 
@@ -95,7 +80,10 @@ impl AgentTask {
         let runs = self.tracker.last_results().filter_map(|(id, at, streak)| {
             let check = self.local.checks.get(id)?;
             let (phase, owner) = (check.life.phase, check.definition.service_id.as_ref());
+            let is_returning =
+                phase == Phase::Returning || (check.is_retrying() && check.has_passed_before);
             let at = match phase {
+                _ if is_returning => Now(0),
                 Phase::Settled => at,
                 Phase::Starting | Phase::Added => return None,
                 Phase::Moved | Phase::Returning | Phase::Unknown => Now(0),
@@ -110,8 +98,7 @@ impl AgentTask {
                     endpoint: (phase == Phase::Moved)
                         .then(String::new)
                         .or_else(|| self.endpoint_of(id)),
-                    is_returning: phase == Phase::Returning
-                        || is_in_local_maintenance(&self.local, owner),
+                    is_returning: is_returning || is_in_local_maintenance(&self.local, owner),
                 },
             ))
         });
@@ -130,7 +117,6 @@ impl AgentTask {
         // These take a scan of all definitions, which the registration of an instance must not.
         let guards = LazyCell::new(|| find_primary_guards(&after));
         let failing = LazyCell::new(|| find_failing_owners(before));
-        let returning = LazyCell::new(|| find_returning_owners(before));
         let mut ended = CheckOwners::new();
         for (_, old, new) in diff_maps(&before.checks, &after.checks) {
             let [old, new] = [old, new].map(|check| check.map(|it| &it.definition));
@@ -160,26 +146,9 @@ impl AgentTask {
                 .is_some_and(|it| !it.definition.failback.0);
             let guards_primary =
                 is_primary || (event == StartEvent::Added && guards.contains(owner));
-            if !guards_primary || event == StartEvent::Changed {
-                self.start_check(&new.id, event, guards_primary);
-                continue;
-            }
-            let grace_end = find_shared_grace(&returning, |it| guards.contains(it), id);
-            // A critical check would make the standby that serves meanwhile wait for the primary.
-            let is_away = is_primary && (grace_end.is_some() || is_in_maintenance(&after, id));
-            let event = if is_away { StartEvent::MaintenanceEnded } else { event };
-            self.start_check(&new.id, event, true);
-            if let Some(end) = grace_end {
-                self.share_grace(&new.id, end);
-            }
+            self.start_check(&new.id, event, guards_primary);
         }
         self.start_checks_after_maintenance(&ended);
-    }
-
-    fn share_grace(&mut self, id: &CheckId, end: Now) {
-        if let Some(life) = self.local.checks.get(id).map(|it| it.life.share_grace(end)) {
-            local::set_lifecycle(&mut self.local, id, life);
-        }
     }
 
     fn record_new_addresses(&mut self, before: &LocalView, now: Now) {
@@ -252,12 +221,15 @@ impl AgentTask {
         let check = self.local.checks.get(id).filter(|it| is_evaluated_by_agent(&it.definition));
         let (Some(check), now) = (check, self.clock.now()) else { return };
         let life = Lifecycle::start(check, event, guards_primary, now);
+        // `success_before_passing` also applies to a check that has failed during maintenance.
+        let keeps_streak = event == StartEvent::MaintenanceEnded && check.status == Critical;
+        let streak = if keeps_streak { self.tracker.streak(id) } else { ResultStreak::Empty };
         local::set_lifecycle(&mut self.local, id, life);
         if matches!(life.phase, Phase::Moved | Phase::Returning) || event == StartEvent::Expired {
             // The old result must not apply again after another restart.
-            self.tracker.resume_last_result(id, Now(0), ResultStreak::Empty);
+            self.tracker.resume_last_result(id, Now(0), streak);
         }
-        self.tracker.restart(id, now);
+        self.tracker.restart(id, streak, now);
         // A crash would now expose the old result, if the cluster has stored the maintenance.
         let is_urgent = event == StartEvent::MaintenanceEnded;
         let delay = if is_urgent { Duration::ZERO } else { STATES_WRITE_DELAY };
@@ -313,11 +285,6 @@ fn is_healthy_move(before: &LocalView, after: &LocalView, new: &CheckDefinition)
             .is_some_and(|old| is_healthy(old) && old.definition.probe != new.probe)
 }
 
-fn is_in_maintenance(local: &LocalView, service: Option<&ServiceId>) -> bool {
-    maintenance_check_ids(service)
-        .any(|id| local.checks.contains_key(&*id) || local.cluster_maintenance.contains_key(&*id))
-}
-
 fn is_in_local_maintenance(local: &LocalView, service: Option<&ServiceId>) -> bool {
     maintenance_check_ids(service).any(|id| local.checks.contains_key(&*id))
 }
@@ -327,29 +294,6 @@ fn find_failing_owners(local: &LocalView) -> CheckOwners {
         it.status == Critical && !it.life.is_pending() && it.definition.probe != Probe::Maintenance
     });
     failing.map(|it| it.definition.service_id.clone()).collect()
-}
-
-/// Returns the owners whose maintenance has ended, but whose checks have not passed yet, with the
-/// end of their grace.
-fn find_returning_owners(local: &LocalView) -> BTreeMap<Option<ServiceId>, Now> {
-    let mut owners = BTreeMap::new();
-    for check in local.checks.values().filter(|it| it.life.phase == Phase::Returning) {
-        let end = owners.entry(check.definition.service_id.clone()).or_default();
-        *end = check.life.grace_end.max(*end);
-    }
-    owners
-}
-
-/// Returns the end of the grace that a new check of `owner` shares, if it guards a primary.
-fn find_shared_grace(
-    returning: &BTreeMap<Option<ServiceId>, Now>,
-    is_guard: impl Fn(&Option<ServiceId>) -> bool,
-    owner: Option<&ServiceId>,
-) -> Option<Now> {
-    match owner {
-        Some(_) => returning.get(&owner.cloned()).copied(),
-        None => returning.iter().filter(|(it, _)| is_guard(it)).map(|(_, end)| *end).max(),
-    }
 }
 
 /// A check that follows its instance within this time counts as part of the same registration.

@@ -241,7 +241,11 @@ impl DatabaseHistory {
             let mut instances =
                 service.instances.values().filter(|it| it.service.priority.0 == *priority);
             instances.all(|it| {
-                it.checks().any(|it| it.status == HealthStatus::Critical && !it.is_maintenance())
+                it.checks().any(|it| {
+                    it.status == HealthStatus::Critical
+                        && !it.is_maintenance()
+                        && it.grace_end.is_none()
+                })
             })
         };
         let before = self.serving.replace(best).filter(|it| !self.draining.contains(it));

@@ -210,7 +210,7 @@ impl Command {
         }))
     }
 
-    fn registrations_mut(&mut self) -> impl Iterator<Item = &mut Registration> {
+    pub fn registrations_mut(&mut self) -> impl Iterator<Item = &mut Registration> {
         let (own, operations): (_, &mut [TxnOperation]) = match self {
             Self::Register(it) | Self::Welcome(it) => (Some(&mut **it), &mut []),
             Self::Transact(transaction) => (None, &mut transaction.operations),

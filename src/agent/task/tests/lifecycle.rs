@@ -10,7 +10,9 @@ use lictor_base::model::health::HealthStatus::{Critical, Passing};
 use lictor_base::model::maintenance::Failback;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::CommandLevel;
+use lictor_state::catalog::severity::ServicePhase;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::machine::{Machine, maintenance_targets, primary, web};
 use super::seconds;
@@ -136,7 +138,7 @@ async fn primary_gets_time_to_start_only_until_it_has_passed() {
 #[tokio::test(start_paused = true)]
 async fn maintenance_ends_only_with_a_new_result() {
     for target in maintenance_targets() {
-        for (result, expected) in [(Passing, "mm+"), (Critical, "mmm")] {
+        for (result, expected) in [(Passing, "mm+"), (Critical, "mm-")] {
             let machine = Machine::start(web(600)).await;
             machine.set_probe(result, 2);
             machine.cycle_maintenance(&target).await;
@@ -170,7 +172,7 @@ async fn end_of_maintenance_discards_a_run_in_progress() {
     machine.harness.wait_until("it runs", |it| it.prober.run_count("c") == 2).await;
     machine.set_probe(Critical, 3);
     machine.cycle_maintenance(&json!("web")).await;
-    assert_eq!(machine.observe(4).await, "mmmm");
+    assert_eq!(machine.observe(4).await, "mmm-");
 }
 
 #[tokio::test(start_paused = true)]
@@ -189,7 +191,7 @@ async fn end_of_maintenance_keeps_the_thresholds_of_a_primary() {
     machine.set_probe(Critical, 0);
     machine.cycle_maintenance(&json!("web")).await;
     advance_time(seconds(1_200)).await;
-    assert_eq!(machine.observe(1).await, "m");
+    assert!(machine.is_standby_healthy() && !machine.is_primary_held());
     machine.set_probe(Passing, 0);
     advance_time(seconds(600)).await;
     assert_eq!(machine.state(), '+');
@@ -201,7 +203,7 @@ async fn checks_are_rerun_if_an_older_server_ends_the_maintenance() {
     *machine.harness.cluster.level.lock().unwrap() = CommandLevel::MAINTENANCE;
     machine.set_probe(Critical, 1);
     machine.cycle_maintenance(&json!({"service": "web"})).await;
-    assert_eq!(machine.observe(2).await, "+m");
+    assert_eq!(machine.observe(2).await, "+-");
 }
 
 #[tokio::test(start_paused = true)]
@@ -213,16 +215,70 @@ async fn cluster_maintenance_does_not_wait_for_a_failed_agent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn process_has_30_seconds_to_start_after_maintenance() {
+async fn failed_run_after_maintenance_is_shown_but_raises_no_alarm_for_30_seconds() {
     for target in maintenance_targets() {
         let machine = Machine::start(web(1)).await;
+        let AgentHarness { cluster, reader, .. } = &machine.harness;
         machine.set_probe(Critical, 0);
+        advance_time(seconds(60)).await;
         machine.cycle_maintenance(&target).await;
-        advance_time(seconds(29)).await;
-        let entry = machine.harness.reader.load().node("n1").cloned().unwrap();
-        assert!(entry.checks.values().any(|it| it.reports_failed_rerun()), "{target}");
-        assert_eq!(machine.observe(2).await, "m-", "{target}");
+        for (count, is_starting) in [(29, true), (2, false)] {
+            assert_eq!(machine.observe(count).await, "-".repeat(count), "{target}");
+            let view = reader.load();
+            let web = view.service("web").unwrap().instances.values().next().unwrap();
+            assert_eq!(
+                web.is_starting(cluster.now(), ServicePhase::Served),
+                is_starting,
+                "{target}"
+            );
+            assert!(web.can_fail_open(), "{target}");
+        }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn check_that_failed_during_maintenance_keeps_its_success_threshold() {
+    for target in maintenance_targets() {
+        let check = CheckDefinition { success_before_passing: 3, ..interval_check("c", 60) };
+        let machine = Machine::start(service("web", vec![check])).await;
+        machine.set_probe(Critical, 0);
+        machine.harness.wait_until("it fails", |_| machine.state() == '-').await;
+        let runs = machine.harness.prober.run_count("c");
+        machine.set_probe(Passing, 0);
+        machine.cycle_maintenance(&target).await;
+        machine.harness.wait_until("it passes", |_| machine.state() == '+').await;
+        assert_eq!(machine.harness.prober.run_count("c") - runs, 3, "{target}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_that_ends_maintenance_skips_a_check_that_was_already_critical() {
+    for (before, during, expected_s) in
+        [(Passing, Passing, 8), (Passing, Critical, 8), (Critical, Critical, 0)]
+    {
+        let machine = Machine::start(web(1)).await;
+        let agent = machine.harness.agent.clone().with_rerun_wait(seconds(45));
+        for status in [before, during] {
+            machine.set_probe(status, 0);
+            advance_time(seconds(5)).await;
+            agent.set_node_maintenance(Some(String::new())).await.unwrap();
+        }
+        machine.set_probe(Passing, 8);
+        let started = Instant::now();
+        agent.set_node_maintenance(None).await.unwrap();
+        assert_eq!(started.elapsed().as_secs(), expected_s, "{before} {during}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn primary_that_passes_at_the_end_of_its_grace_is_not_held() {
+    let check = CheckDefinition { success_before_passing: 3, ..interval_check("c", 10) };
+    let machine = Machine::start(primary(service("web", vec![check]))).await;
+    machine.set_probe(Critical, 0);
+    machine.cycle_maintenance(&json!("web")).await;
+    advance_time(seconds(29)).await;
+    machine.set_probe(Passing, 3);
+    assert!(machine.observe(30).await.ends_with('+'));
 }
 
 #[tokio::test(start_paused = true)]
@@ -246,32 +302,17 @@ async fn check_added_to_a_primary_that_starts_after_maintenance_causes_no_failov
 }
 
 #[tokio::test(start_paused = true)]
-async fn primary_that_starts_after_maintenance_stays_in_it_when_its_agent_restarts() {
+async fn primary_has_30_seconds_to_start_after_maintenance_which_older_servers_still_show() {
     for target in maintenance_targets() {
-        for (leaves, result) in
-            [(false, Passing), (false, Critical), (true, Passing), (true, Critical)]
-        {
-            let case = format!("{target} {leaves} {result}");
-            let mut machine = Machine::start(primary(web(1))).await;
+        for (level, state) in [(CommandLevel::GRACE, "-"), (CommandLevel::TAKEOVER, "m")] {
+            let machine = Machine::start(primary(web(1))).await;
+            machine.set_level(level);
             machine.set_probe(Critical, 0);
             machine.cycle_maintenance(&target).await;
-            advance_time(seconds(8)).await;
-            if leaves {
-                machine.harness.agent.leave(true).await.unwrap();
-            }
-            machine.restart_now(1, |_| ()).await;
-            machine.set_probe(Critical, 0);
-            assert_eq!(machine.observe(10).await, "mmmmmmmmmm", "{case}");
-            assert!(machine.is_standby_healthy(), "{case}");
-            let catalog = machine.harness.format_catalog();
-            assert!(!catalog.contains("check c critical"), "{case}: {catalog}");
-            machine.set_probe(result, 0);
-            advance_time(seconds(21)).await;
-            let catalog = machine.harness.format_catalog();
-            assert!(catalog.contains(&format!("check c {result}")), "{case}: {catalog}");
-            assert_eq!(machine.state() == '+', result == Passing, "{case}: {catalog}");
-            assert_eq!(machine.is_primary_held(), result == Critical, "{case}");
-            assert!(machine.is_standby_healthy(), "{case}: the standby must not wait again");
+            assert_eq!(machine.observe(29).await, state.repeat(29), "{target}");
+            assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{target}");
+            advance_time(seconds(2)).await;
+            assert!(machine.is_standby_healthy() && machine.is_primary_held(), "{target}");
         }
     }
 }
@@ -323,21 +364,30 @@ async fn node_check_added_to_a_primary_that_starts_after_maintenance_survives_a_
 }
 
 #[tokio::test(start_paused = true)]
-async fn standby_keeps_serving_if_the_agent_of_a_stopped_primary_restarts_during_maintenance() {
-    for leaves in [false, true] {
-        let mut machine = Machine::start(primary(web(1))).await;
-        machine.harness.agent.set_node_maintenance(Some(String::new())).await.unwrap();
-        advance_time(seconds(2)).await;
-        if leaves {
-            machine.harness.agent.leave(true).await.unwrap();
-        }
-        machine.restart_now(1, |_| ()).await;
-        machine.set_probe(Critical, 0);
-        advance_time(seconds(20)).await;
-        assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{leaves}");
-        advance_time(seconds(11)).await;
-        assert!(machine.is_standby_healthy() && machine.is_primary_held(), "{leaves}");
+async fn alias_of_an_instance_in_maintenance_causes_no_hold() {
+    let machine = Machine::start(primary(web(1))).await;
+    let AgentHarness { agent, prober, .. } = &machine.harness;
+    agent.register_service(service("db", vec![interval_check("d", 1)]), false).await.unwrap();
+    machine.apply(json!({"op": "register", "node": "n3", "machine": {"address": "10.0.0.3"}}));
+    advance_time(seconds(1)).await;
+    for alias in [alias_check("a", None, Some("db")), alias_check("b", Some("n3"), None)] {
+        let service_id = Some(service_id("web"));
+        agent.register_check(CheckDefinition { service_id, ..alias }).await.unwrap();
     }
+    for target in [json!("db"), json!({"service": "db"}), json!({"node": "n3"})] {
+        machine.set_maintenance(&target, true).await;
+        prober.set_result("d", if target["node"].is_null() { Critical } else { Passing }, "");
+        advance_time(seconds(100)).await;
+        assert!(machine.state() == '-' && machine.is_standby_healthy(), "{target}");
+        machine.set_maintenance(&target, false).await;
+        advance_time(seconds(20)).await;
+        assert!(machine.is_standby_healthy(), "{target}");
+        prober.set_result("d", Passing, "");
+        assert!(machine.observe(3).await.ends_with('+'), "{target}");
+    }
+    prober.set_result("d", Critical, "");
+    advance_time(seconds(2)).await;
+    assert!(machine.is_primary_held());
 }
 
 #[tokio::test(start_paused = true)]
@@ -390,7 +440,7 @@ async fn crash_just_after_maintenance_does_not_revive_the_old_result() {
         advance_time(Duration::from_millis(100)).await;
         machine.restart_now(0, |_| ()).await;
         machine.set_probe(Critical, 2);
-        assert_eq!(machine.observe(4).await, "mmmm", "{target}");
+        assert_eq!(machine.observe(4).await, "mm--", "{target}");
     }
 }
 
@@ -407,7 +457,7 @@ async fn result_that_was_stored_during_maintenance_does_not_apply_after_it() {
     fs::write(path, states).unwrap();
     machine.restart_now(0, |_| ()).await;
     machine.set_probe(Critical, 2);
-    assert_eq!(machine.observe(4).await, "mmmm");
+    assert_eq!(machine.observe(4).await, "----");
 }
 
 #[tokio::test(start_paused = true)]
@@ -420,9 +470,10 @@ async fn replacing_its_check_gives_a_primary_no_more_time_to_start() {
     let replaced = primary(service("web", vec![interval_check("new", 1)]));
     machine.harness.agent.register_service(replaced, true).await.unwrap();
     advance_time(seconds(9)).await;
-    assert!(!machine.harness.format_catalog().contains("check new critical"));
-    advance_time(seconds(2)).await;
-    assert!(machine.harness.format_catalog().contains("check new critical"));
+    assert!(!machine.is_primary_held());
+    // The catalog's deadline leaves time for a last run of ten seconds.
+    advance_time(seconds(12)).await;
+    assert!(machine.is_primary_held());
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,8 +8,8 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus::{self, Critical};
 use lictor_base::model::maintenance::Failback;
 use lictor_base::supervise::process::SimProcess;
-use lictor_state::catalog::Command;
 use lictor_state::catalog::command::FailoverAction;
+use lictor_state::catalog::{Command, CommandLevel};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -91,19 +91,28 @@ impl Machine {
         *self.harness.prober.delay.lock().unwrap() = seconds(delay_s);
     }
 
-    /// Starts and ends maintenance of a target in the cluster, or of `node` or `web` in the agent.
+    pub(super) fn set_level(&self, level: CommandLevel) {
+        *self.harness.cluster.level.lock().unwrap() = level;
+        *self.harness.cluster.published_level.lock().unwrap() = level;
+    }
+
     pub(super) async fn cycle_maintenance(&self, target: &Value) {
-        let agent = &self.harness.agent;
-        for (reason, op) in [(Some(String::new()), "maintenance_start"), (None, "maintenance_end")]
-        {
+        for is_enabled in [true, false] {
             advance_time(seconds(1)).await;
-            match target.as_str() {
-                    Some("node") => agent.set_node_maintenance(reason).await.unwrap(),
-                    Some(id) => agent.set_service_maintenance(&service_id(id), reason).await.unwrap(),
-                    None => self.apply(json!({
-                        "op": op, "target": target, "reason": "", "only_if_expired": false, "awaits_checks": true,
-                    })),
-                }
+            self.set_maintenance(target, is_enabled).await;
+        }
+    }
+
+    /// Takes a target in the cluster, or `node` or a service ID for the agent's maintenance.
+    pub(super) async fn set_maintenance(&self, target: &Value, is_enabled: bool) {
+        let (agent, reason) = (&self.harness.agent, is_enabled.then(String::new));
+        match target.as_str() {
+            Some("node") => agent.set_node_maintenance(reason).await.unwrap(),
+            Some(id) => agent.set_service_maintenance(&service_id(id), reason).await.unwrap(),
+            None => self.apply(json!({
+                "op": if is_enabled { "maintenance_start" } else { "maintenance_end" },
+                "target": target, "reason": "", "only_if_expired": false, "awaits_checks": true,
+            })),
         }
     }
 

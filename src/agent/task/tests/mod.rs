@@ -6,6 +6,8 @@ mod machine;
 
 mod lifecycle;
 
+mod sequences;
+
 mod selection_fields;
 
 mod repair;

@@ -165,6 +165,27 @@ async fn restore_after_a_shutdown_holds_no_primary() {
     assert_eq!(send("GET /v1/catalog/failover", b"").await.json()[0]["Instances"], json!([]));
 }
 
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn standby_serves_until_the_deadline_of_a_starting_primary_across_elections() {
+    let cluster = TestCluster::start(3, Protection::None).await;
+    for (steps, expected) in [
+        (
+            r#"a1 registers {"Name":"db","Failback":false}; a2 registers {"Name":"db","Priority":2}; n1 catalog/maintenance?node=a1"#,
+            "maintenance",
+        ),
+        (r#"a1 agent/check/register {"Name":"lag","ServiceID":"db","TTL":"1h"}"#, "failing"),
+        ("n1 restarts; n2 restarts; n3 restarts", "failing"),
+        ("wait 15", "held"),
+    ] {
+        cluster.run(steps).await;
+        let reports =
+            cluster.server().send("GET /v1/catalog/failover", &Value::Null).await.unwrap().json();
+        let roles = [0, 1].map(|it| &reports[0]["Instances"][it]["Role"]);
+        assert_eq!(roles, [expected, "serving"], "{steps}");
+    }
+}
+
 /// Returns the most severe problem that would make `status -check` fail, or an empty string.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn run_row(steps: &str) -> String {
