@@ -98,7 +98,9 @@ async fn start_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError
     });
     let accessor = api.services.tokens.token_accessor(&call.principal);
     let (duration, keeps_later_end) = (duration.transpose()?, accessor.is_some());
-    let start = MaintenanceStart { target, reason, accessor, duration, keeps_later_end };
+    let accepts_departed = api.services.reader.load().service_awaiting(&target).is_some();
+    let start =
+        MaintenanceStart { target, reason, accessor, duration, keeps_later_end, accepts_departed };
     json(call.pretty, &api.propose(&call, Command::MaintenanceStart(Box::new(start))).await?)
 }
 

@@ -353,6 +353,9 @@ pub struct MaintenanceStart {
     /// Whether a later end that another token has set stays in effect.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_later_end: bool,
+    /// Whether the target may be a primary that is not registered, because its agent has left.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accepts_departed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -273,6 +273,17 @@ impl Catalog {
         }
     }
 
+    /// Returns the service of a primary that is neither registered nor replaced.
+    #[must_use]
+    pub fn service_awaiting(&self, target: &MaintenanceTarget) -> Option<&ServiceName> {
+        let MaintenanceTarget::Instance(node, id) = target else { return None };
+        if self.is_registered(target) {
+            return None;
+        }
+        let key = (node.clone(), id.clone());
+        self.failovers.iter().find(|(_, it)| it.serving.contains_key(&key)).map(|(name, _)| name)
+    }
+
     /// Returns the service that holds `target`. The instance need not be registered.
     pub(in crate::catalog) fn service_holding(
         &self,

@@ -43,8 +43,8 @@ impl CommandLevel {
     pub const FIRST_RESULT: Self = Self(9);
     /// Adds the wait for a primary whose agent has left, and the deletion of a failover record.
     pub const TAKEOVER: Self = Self(10);
-    /// Adds the grace of a starting primary's checks, aliases of maintenance, and whether a starting
-    /// check has failed a run.
+    /// Adds the grace of a starting primary's checks, aliases of maintenance, the maintenance of a
+    /// departed primary, and whether a starting check has failed a run.
     pub const GRACE: Self = Self(11);
     /// The highest command set version that this build supports.
     pub const CURRENT: Self = Self::GRACE;
@@ -104,6 +104,7 @@ impl Command {
             Self::Restore(restore) if restore.has_failovers => {
                 restore.level.into_iter().fold(CommandLevel::FAILOVER, Ord::max)
             }
+            Self::MaintenanceStart(start) if start.accepts_departed => CommandLevel::GRACE,
             Self::MaintenanceStart(start) if start.keeps_later_end => CommandLevel::FAILOVER,
             Self::MaintenanceEnd(end) if end.awaits_checks => CommandLevel::FAILOVER,
             Self::MaintenanceStart(_) | Self::MaintenanceEnd(_) => CommandLevel::MAINTENANCE,
@@ -159,6 +160,9 @@ impl Command {
     pub fn downgrade_to_command_set_version(&self, level: CommandLevel) -> Option<Self> {
         let mut command = self.clone();
         legacy::downgrade(&mut command, level);
+        if let Self::MaintenanceStart(start) = &mut command {
+            start.accepts_departed &= CommandLevel::GRACE <= level;
+        }
         match &mut command {
             _ if CommandLevel::TAKEOVER <= level => {}
             Self::MaintenanceEnd(end) => end.deletes_unused_record = false,

@@ -183,8 +183,10 @@ impl WriteAuthorizer {
         catalog: &Catalog,
         target: &MaintenanceTarget,
     ) -> Result<(), Denial> {
-        let new =
-            catalog.registered_service_of(target).or_else(|| catalog.stored_service_of(target));
+        let new = catalog
+            .registered_service_of(target)
+            .or_else(|| catalog.stored_service_of(target))
+            .or_else(|| catalog.service_awaiting(target));
         let old = catalog.maintenance(target).and_then(|it| it.service());
         self.acl.require_maintenance(target, new)?;
         self.acl.require_maintenance(target, old.or(new))

@@ -125,6 +125,12 @@ fn only_the_leader_ends_the_wait_for_a_primary_that_has_left() {
 }
 
 #[test]
+fn primary_that_has_left_can_enter_maintenance() {
+    check("leave a1 => b2; start-departed a1/db => b2; up a1 => a1; end a1/db");
+    check("leave a1 => b2; start a1/db => b2; up a1");
+}
+
+#[test]
 fn promotion_during_the_wait_replaces_the_primary() {
     check("leave a1 => b2; up b2:1; up a1 => a1");
     check("leave a1 => b2; up x1; up a1 => a1");

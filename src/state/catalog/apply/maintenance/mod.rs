@@ -28,13 +28,15 @@ type CheckSubject = (NodeName, Option<ServiceId>);
 pub(super) fn start(
     catalog: &mut Catalog,
     revision: Revision,
-    MaintenanceStart { target, reason, accessor, duration, keeps_later_end }: &MaintenanceStart,
+    start: &MaintenanceStart,
     changes: &mut Changes,
 ) -> Reply {
+    let MaintenanceStart { target, reason, accessor, duration, keeps_later_end, .. } = start;
+    let awaiting = start.accepts_departed.then(|| catalog.service_awaiting(target)).flatten();
     let (now, stored) = (catalog.tables.clock, catalog.maintenance(target));
     if stored.is_none()
         && !catalog.is_registered(target)
-        && catalog.service_holding(target).is_none()
+        && catalog.service_holding(target).or(awaiting).is_none()
     {
         return Reply::Rejected(Rejection::MaintenanceTargetUnknown(target.clone()));
     }
@@ -43,7 +45,7 @@ pub(super) fn start(
     }
     let instance_of =
         catalog.registered_service_of(target).or_else(|| catalog.stored_service_of(target));
-    let instance_of = instance_of.filter(|_| target.node().is_some()).cloned();
+    let instance_of = instance_of.or(awaiting).filter(|_| target.node().is_some()).cloned();
     let before = stored.filter(|it| it.instance_of == instance_of);
     let is_failover = before.is_some_and(|it| it.is_failover);
     let shared = before.filter(|it| *keeps_later_end && (it.is_shared || it.accessor != *accessor));

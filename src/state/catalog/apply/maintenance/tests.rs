@@ -89,6 +89,9 @@ fn parse_command(text: &str) -> Value {
     let own_check = "_service_maintenance:db";
     match text.split_whitespace().collect::<Vec<_>>()[..] {
         ["start", it] => json!({"op": "maintenance_start", "target": target(it), "reason": ""}),
+        ["start-departed", it] => json!({
+            "op": "maintenance_start", "target": target(it), "reason": "", "accepts_departed": true,
+        }),
         ["start-2s", it] => {
             json!({"op": "maintenance_start", "target": target(it), "reason": "", "duration": [2, 0]})
         }
