@@ -210,6 +210,11 @@ impl Lifecycle {
         [retry, self.trust_end, self.grace_end].into_iter().filter(|time| now < *time).min()
     }
 
+    /// Returns whether the check has a grace that a sync of the state `before` has not covered.
+    pub(crate) fn has_new_grace(self, before: Self) -> bool {
+        before.phase == Phase::Returning || before.grace_end != self.grace_end
+    }
+
     /// Returns whether `sync::withhold` keeps the check's status out of the catalog.
     pub(crate) fn is_pending(self) -> bool {
         !matches!(self.phase, Phase::Settled | Phase::Starting)

@@ -117,6 +117,8 @@ pub(crate) struct SyncScope {
     /// Services that were registered again on this agent and have not been synced successfully
     /// since. Their local tags overwrite those in the catalog even if `enable_tag_override` is set.
     reregistered: BTreeSet<ServiceId>,
+    /// Failing checks that are written even if they are unchanged, because they have a new grace.
+    restarted: BTreeSet<CheckId>,
     /// The fields that the catalog cannot store. Their absence alone causes no write.
     ignored_fields: BTreeSet<VersionedField>,
 }
@@ -159,6 +161,14 @@ impl SyncScope {
     pub(crate) fn mark_reregistered_services(&mut self, before: &LocalView, after: &LocalView) {
         self.reregistered
             .extend(diff_maps(&before.services, &after.services).map(|it| it.0.clone()));
+    }
+
+    pub(crate) fn mark_restarted_checks(&mut self, before: &LocalView, after: &LocalView) {
+        self.restarted.extend(diff_maps(&before.checks, &after.checks).filter_map(
+            |(id, old, new)| {
+                (new?.is_retrying() && new?.life.has_new_grace(old?.life)).then(|| id.clone())
+            },
+        ));
     }
 
     /// Marks a service of `self` as re-registered on this agent if `scope` marks it so. If its
@@ -511,6 +521,7 @@ fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -
         && before.has_result == after.has_result
         && before.retrying_since.is_some() == after.is_retrying
         && before.mirrors_maintenance == after.mirrors_maintenance
+        && !scope.restarted.contains(&after.id)
         && before.service.as_ref().map(|service| &service.id) == after.service_id.as_ref()
         && (after.has_passed.is_none() || before.has_passed());
     match (is_same, before.output == after.output) {

@@ -384,6 +384,7 @@ impl CatalogSyncer {
         };
         if let Some(before) = &self.baseline {
             scope.mark_reregistered_services(&before.local, local);
+            scope.mark_restarted_checks(&before.local, local);
             scope.extend(before.pending.clone());
         }
         scope.ignored_fields = self.field_mask.ignored_fields();

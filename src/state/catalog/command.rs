@@ -102,7 +102,8 @@ pub struct CheckRegistration {
     /// Sets [`Check::retrying_since`](lictor_base::model::check::Check::retrying_since).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_retrying: bool,
-    /// Sets [`Check::grace_end`](lictor_base::model::check::Check::grace_end), unless it is set.
+    /// Sets [`Check::grace_end`](lictor_base::model::check::Check::grace_end). Outside maintenance, an
+    /// earlier value stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<Duration>,
     /// See [`Check::mirrors_maintenance`](lictor_base::model::check::Check::mirrors_maintenance).

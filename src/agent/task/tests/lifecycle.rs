@@ -572,3 +572,18 @@ async fn repeated_registration_reruns_a_critical_check_and_postpones_the_deregis
     advance_time(seconds(41)).await;
     assert!(agent.local().services.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_end_of_maintenance_gives_a_primary_its_whole_time_to_start() {
+    for target in maintenance_targets() {
+        for delay_s in [0, 8] {
+            let machine = Machine::start(primary(web(1))).await;
+            machine.set_probe(Critical, delay_s);
+            for _ in 0..3 {
+                machine.cycle_maintenance(&target).await;
+                advance_time(seconds(25)).await;
+                assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{target}");
+            }
+        }
+    }
+}

@@ -33,8 +33,9 @@ pub(super) struct Machine {
 impl Machine {
     /// Starts the agent and lets its checks pass. Another node has a standby for `web`.
     pub(super) async fn start(web: ServiceDefinition) -> Self {
-        let (process, dir) =
-            (SimProcess::new("n1", 1, Instant::now()), tempfile::tempdir().unwrap());
+        let process = SimProcess::new("n1", 1, Instant::now());
+        // Thousands of machines would otherwise wait for the disk.
+        let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let files = FileDefinitions { services: vec![web], ..FileDefinitions::default() };
         let setup = HarnessOptions {
             data_dir: Some(dir.path()),

@@ -93,6 +93,7 @@ struct Site {
     periodic_checks: Vec<String>,
     ttl_checks: Vec<String>,
     /// The time of the first event that has given the process time to start since its last pass.
+    /// Only the end of a maintenance renews it.
     grace_start: Option<Now>,
     /// Since when a TTL check may have been critical. The wait for it is not extended either.
     ttl_awaited_since: Option<Now>,
@@ -196,7 +197,7 @@ impl Site {
     async fn toggle_maintenance(&mut self, kind: usize, target: Value, now: Now) {
         self.maintenance[kind] ^= true;
         if !self.is_in_maintenance() {
-            self.grace_start.get_or_insert(now);
+            self.grace_start = Some(now);
             self.is_unproven = true;
         }
         self.machine.set_maintenance(&target, self.maintenance[kind]).await;

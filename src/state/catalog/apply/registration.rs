@@ -8,7 +8,6 @@ use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
-use lictor_base::model::time::Now;
 
 use crate::catalog::apply::{coordinates, session};
 use crate::catalog::command::{
@@ -250,7 +249,8 @@ pub(super) fn register_check(
     let before = entry.checks.get(&state.id).cloned();
     let has_passed_before = has_passed_before(before.as_deref(), state);
     let now = catalog.tables.clock;
-    let grace_end = before.as_ref().and_then(|before| before.grace_end);
+    let continued = find_continued_failure(entry, state);
+    let grace_end = continued.and_then(|it| it.grace_end);
     let mut after = Check {
         node: entry.node.name.clone(),
         id: state.id.clone(),
@@ -275,7 +275,9 @@ pub(super) fn register_check(
         create_revision: revision,
         modify_revision: revision,
     };
-    let retrying_since = state.is_retrying.then(|| earlier_start(entry, state).unwrap_or(now));
+    let retrying_since = state
+        .is_retrying
+        .then(|| continued.map_or(now, |it| it.retrying_since.unwrap_or(it.status_since)));
     if let Some(before) = before {
         after.create_revision = before.create_revision;
         after.modify_revision = before.modify_revision;
@@ -307,13 +309,16 @@ pub(super) fn register_check(
     store_check(catalog, revision, &Arc::new(after), changes);
 }
 
-/// Returns since when the target of a stored critical check has been starting. Only maintenance
-/// resets that time, so that a program which keeps restarting raises an alarm.
-fn earlier_start(entry: &NodeEntry, state: &CheckRegistration) -> Option<Now> {
+/// Returns the stored critical check whose time to start still applies. Only maintenance resets
+/// that time, so that a program which keeps restarting counts as failed.
+fn find_continued_failure<'a>(
+    entry: &'a NodeEntry,
+    state: &CheckRegistration,
+) -> Option<&'a Check> {
     let before = entry.checks.get(&state.id).filter(|it| it.status == HealthStatus::Critical)?;
     let is_in_maintenance =
         maintenance_check_ids(state.service_id.as_ref()).any(|id| entry.checks.contains_key(&*id));
-    (!is_in_maintenance).then(|| before.retrying_since.unwrap_or(before.status_since))
+    (!is_in_maintenance).then_some(before)
 }
 
 /// Returns whether `state` registers a critical check that was passing or warning earlier.

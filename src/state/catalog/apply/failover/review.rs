@@ -1,7 +1,7 @@
 //! Computes a service's next failover record from the health of its instances.
 //!
 //! A primary is starting while all its failed checks have a grace. If it was serving, the standbys
-//! wait for it. If it was drained, they serve until its deadline. Nothing extends either time.
+//! wait for it. If it was drained, they serve until its deadline. Only maintenance extends that.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,14 @@ impl<'a> ServiceReview<'a> {
             // The deadline also runs while the instance's agent is away.
             if let Some(instance) = self.find(key) {
                 *startup_deadline = instance.grace_end().and_then(|end| {
-                    startup_deadline.or(self.is_drained(instance, *priority).then_some(end))
+                    if instance.checks().any(|it| it.is_ending_maintenance()) {
+                        // The agent is rerunning the checks, and will then send a new grace.
+                        Some(end.max(self.now.after(PRIMARY_RETURN_TIME)))
+                    } else if instance.checks().any(|it| it.is_maintenance()) {
+                        Some(end)
+                    } else {
+                        startup_deadline.or(self.is_drained(instance, *priority).then_some(end))
+                    }
                 });
             }
             startup_deadline.take_if(|deadline| *deadline <= self.now);

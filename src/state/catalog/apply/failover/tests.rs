@@ -95,6 +95,7 @@ fn standby_serves_while_a_drained_primary_starts() {
     check_start("starting a1; wait 27; wait 1 => a1");
     check_start("leave a1; starting a1; wait 26; wait 1 => a1");
     check_start("wait 27; leave a1; starting a1; wait 30 => a1");
+    check_start("wait 20; start a1 => a1; starting a1 => a1; end a1; wait 28; wait 1 => a1");
     check_start("down a1 => a1");
     check_start("node a1 critical => a1");
     check_start("remove a1; up a1 => a1");
