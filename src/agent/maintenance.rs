@@ -1,6 +1,8 @@
 //! Builds the checks that implement maintenance mode. They are critical for as long as they exist.
 
-use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
+use lictor_base::model::check::{
+    NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, maintenance_check_ids,
+};
 use lictor_base::model::definition::{CheckDefinition, Probe};
 use lictor_base::model::name::{CheckId, NameError, ServiceId};
 
@@ -40,6 +42,10 @@ pub(crate) fn build_node_maintenance_check(reason: &str) -> Result<CheckDefiniti
 pub(crate) fn is_service_maintenance_check(local: &LocalView, id: &CheckId) -> bool {
     let definition = local.checks.get(id).map(|check| &check.definition);
     definition.is_some_and(|it| it.probe == Probe::Maintenance && it.service_id.is_some())
+}
+
+pub(crate) fn is_in_local_maintenance(local: &LocalView, service: Option<&ServiceId>) -> bool {
+    maintenance_check_ids(service).any(|id| local.checks.contains_key(&*id))
 }
 
 pub(crate) fn service_maintenance_check_id(id: &ServiceId) -> Result<CheckId, NameError> {

@@ -13,6 +13,7 @@ use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::lifecycle::Phase;
+use crate::maintenance::is_in_local_maintenance;
 use crate::{LocalCheck, LocalView};
 
 /// Returns whether a check stays out of the catalog until it has a result. A new instance is
@@ -28,6 +29,13 @@ pub(super) fn is_registration_withheld(
     };
     check.life.is_pending()
         && match &check.definition.service_id {
+            // The maintenance check stays until the result arrives.
+            owner
+                if check.life.phase == Phase::Returning
+                    && is_in_local_maintenance(local, owner.as_ref()) =>
+            {
+                true
+            }
             Some(id) => has_instance(id),
             // A server without services of its own still has the service `consul`.
             None if local.services.is_empty() => !entry.services.is_empty(),

@@ -21,7 +21,9 @@ use crate::lifecycle::{
     result_lifetime,
 };
 use crate::local::{self, CheckChange};
+use crate::maintenance::is_in_local_maintenance;
 use crate::store::{PersistedCheckState, PersistedRun};
+use crate::sync::legacy;
 use crate::sync::withhold::is_handed_over;
 use crate::task::results::PublishTo;
 use crate::task::{AgentTask, STATES_WRITE_DELAY};
@@ -52,6 +54,7 @@ impl AgentTask {
             let is_away = is_in_local_maintenance(&self.local, definition.service_id.as_ref());
             let event =
                 match states.get(id).and_then(|it| it.last_run.as_ref()).filter(|_| is_periodic) {
+                    _ if self.must_hide_start(check) => StartEvent::MaintenanceEnded,
                     Some(run)
                         if definition.initial_status.is_none()
                             && run.endpoint.is_some()
@@ -220,6 +223,9 @@ impl AgentTask {
     fn start_check(&mut self, id: &CheckId, event: StartEvent, guards_primary: bool) {
         let check = self.local.checks.get(id).filter(|it| is_evaluated_by_agent(&it.definition));
         let (Some(check), now) = (check, self.clock.now()) else { return };
+        let is_hidden =
+            guards_primary && event != StartEvent::Changed && self.must_hide_start(check);
+        let event = if is_hidden { StartEvent::MaintenanceEnded } else { event };
         let life = Lifecycle::start(check, event, guards_primary, now);
         // `success_before_passing` also applies to a check that has failed during maintenance.
         let keeps_streak = event == StartEvent::MaintenanceEnded && check.status == Critical;
@@ -244,6 +250,16 @@ impl AgentTask {
         // A failover is permanent, so a check that could cause one waits for its result.
         let waits = guards_primary && event == StartEvent::Expired;
         self.old_results.push_back((now.after(OLD_RESULT_TIME), id.clone(), waits));
+    }
+
+    /// Servers up to 0.17.0 would remove the standby from DNS if a primary's check started as critical
+    /// during maintenance.
+    fn must_hide_start(&self, check: &LocalCheck) -> bool {
+        let LocalView { checks, cluster_maintenance, .. } = &self.local;
+        check.definition.probe.timing().is_some()
+            && maintenance_check_ids(check.definition.service_id.as_ref())
+                .any(|id| checks.contains_key(&*id) || cluster_maintenance.contains_key(&*id))
+            && legacy::must_stay_in_maintenance(check, &self.local, self.proposer.command_level())
     }
 
     /// Releases the critical status of the checks that are too slow to replace their old result.
@@ -283,10 +299,6 @@ fn is_healthy_move(before: &LocalView, after: &LocalView, new: &CheckDefinition)
         && endpoint(before).is_some_and(|old| Some(old) != endpoint(after))
         && (before.checks.get(&new.id))
             .is_some_and(|old| is_healthy(old) && old.definition.probe != new.probe)
-}
-
-fn is_in_local_maintenance(local: &LocalView, service: Option<&ServiceId>) -> bool {
-    maintenance_check_ids(service).any(|id| local.checks.contains_key(&*id))
 }
 
 fn find_failing_owners(local: &LocalView) -> CheckOwners {

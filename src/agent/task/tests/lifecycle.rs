@@ -587,3 +587,26 @@ async fn each_end_of_maintenance_gives_a_primary_its_whole_time_to_start() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn older_servers_keep_the_standby_if_a_primary_restarts_or_moves_during_maintenance() {
+    for event in ["crash", "leave", "move"] {
+        let mut machine = Machine::start(primary(web(1))).await;
+        machine.set_level(CommandLevel::TAKEOVER);
+        machine.set_maintenance(&json!("web"), true).await;
+        advance_time(seconds(2)).await;
+        machine.set_probe(Critical, 0);
+        if event == "leave" {
+            machine.harness.agent.leave(true).await.unwrap();
+        }
+        if event == "move" {
+            let moved = ServiceDefinition { port: 81, ..primary(web(2)) };
+            machine.harness.agent.register_service(moved, false).await.unwrap();
+        } else {
+            machine.restart_now(1, |_| ()).await;
+            machine.set_probe(Critical, 0);
+        }
+        advance_time(seconds(20)).await;
+        assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{event}");
+    }
+}
