@@ -60,7 +60,7 @@ use lictor_state::catalog::state::NodeEntry;
 use crate::lifecycle::Phase;
 use crate::maintenance::is_service_maintenance_check;
 use crate::sync::fields::without_ignored_fields;
-use crate::sync::withhold::{RemovalFilter, is_registration_withheld};
+use crate::sync::withhold::{RemovalFilter, awaits_new_address, is_registration_withheld};
 use crate::{LocalCheck, LocalView};
 
 /// The local state that the catalog should match.
@@ -193,12 +193,13 @@ impl SyncScope {
         entry: &NodeEntry,
         local: &LocalView,
     ) {
+        let moved = scope.moved_services(local);
         let is_unsettled = |id: &&CheckId| match local.checks.get(*id) {
-            Some(check) => check.life.is_pending(),
+            Some(check) => check.life.is_pending() || awaits_new_address(check, &moved),
             None => entry.checks.contains_key(*id),
         };
         self.checks.extend(scope.checks.iter().filter(is_unsettled).cloned());
-        self.services.extend(scope.moved_services(local).into_iter().cloned());
+        self.services.extend(moved.into_iter().cloned());
     }
 
     /// Returns the services whose new address briefly waits for a check of this scope.
@@ -315,9 +316,11 @@ fn collect_differing_checks(
     outputs: &mut BTreeSet<CheckId>,
 ) -> BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> {
     let mut checks: BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> = BTreeMap::new();
+    let moved = scope.moved_services(desired.local);
     for id in &scope.checks {
         let Some(local) = desired.local.checks.get(id) else { continue };
-        if entry.is_some_and(|entry| is_registration_withheld(local, entry, desired.local)) {
+        if entry.is_some_and(|entry| is_registration_withheld(local, entry, desired.local, &moved))
+        {
             continue;
         }
         let state = to_check_registration(local);

@@ -1,7 +1,7 @@
 //! Decides which writes must wait for the result of a [pending](crate::lifecycle) check.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use lictor_base::model::check::{Check, redacted_first_line};
 use lictor_base::model::health::HealthStatus;
@@ -22,12 +22,13 @@ pub(super) fn is_registration_withheld(
     check: &LocalCheck,
     entry: &NodeEntry,
     local: &LocalView,
+    moved: &BTreeSet<&ServiceId>,
 ) -> bool {
     let has_instance = |id: &ServiceId| {
         let both = entry.services.get(id).zip(local.services.get(id));
         both.is_some_and(|(stored, own)| stored.name == own.definition.name)
     };
-    check.life.is_pending()
+    (check.life.is_pending() || awaits_new_address(check, moved))
         && match &check.definition.service_id {
             // The maintenance check stays until the result arrives.
             owner
@@ -41,6 +42,13 @@ pub(super) fn is_registration_withheld(
             None if local.services.is_empty() => !entry.services.is_empty(),
             None => entry.services.keys().any(has_instance),
         }
+}
+
+/// Returns whether another check keeps the instance at its old address, to which the results of
+/// `check` no longer apply.
+pub(super) fn awaits_new_address(check: &LocalCheck, moved: &BTreeSet<&ServiceId>) -> bool {
+    check.definition.probe.timing().is_some()
+        && check.definition.service_id.as_ref().is_some_and(|id| moved.contains(id))
 }
 
 /// Retains a failing check or a maintenance check in the catalog while the checks that take its

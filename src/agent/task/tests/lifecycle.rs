@@ -610,3 +610,16 @@ async fn older_servers_keep_the_standby_if_a_primary_restarts_or_moves_during_ma
         assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{event}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn results_for_a_new_port_reach_the_catalog_together_with_it() {
+    for (result, expected) in [(Passing, "+++"), (Critical, "++-")] {
+        let machine = Machine::start(web(600)).await;
+        machine.set_probe(Passing, 3);
+        machine.harness.prober.set_result("new", result, "");
+        let checks = vec![interval_check("c", 601), interval_check("new", 600)];
+        let moved = ServiceDefinition { port: 81, ..service("web", checks) };
+        machine.harness.agent.register_service(moved, false).await.unwrap();
+        assert_eq!(machine.observe(3).await, expected);
+    }
+}
