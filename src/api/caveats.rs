@@ -89,7 +89,7 @@ impl<'a> CaveatFinder<'a> {
                 (CaveatKind::BadAddress, BAD_ADDRESS_OUTPUT.to_owned())
             } else if let Some(reason) = not_checked {
                 (CaveatKind::NotChecked, reason.to_string())
-            } else if instance.is_starting(self.now, phase) {
+            } else if instance.is_starting(self.now, phase) || has_failed_rerun(instance) {
                 (CaveatKind::Starting, STARTING_OUTPUT.to_owned())
             } else if verdict.is_available() && !is_confirmed(instance) {
                 let standby = if blocks_standby {
@@ -126,6 +126,12 @@ impl<'a> CaveatFinder<'a> {
         });
         caveats.collect()
     }
+}
+
+/// Returns whether a check has failed after maintenance, while a slower one is still running.
+fn has_failed_rerun(instance: &Instance) -> bool {
+    instance.checks().any(|it| it.retrying_since.is_some())
+        && instance.checks().any(|it| it.is_ending_maintenance())
 }
 
 /// Returns the host names of a service that `resolve_host_names` fails to resolve.

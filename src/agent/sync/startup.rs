@@ -50,7 +50,9 @@ impl GracePlanner<'_> {
         let is_booting = self
             .synced_since
             .is_none_or(|since| own.life.is_booting && self.now.since(since) < PRIMARY_RETURN_TIME);
+        let stored = self.entry.and_then(|entry| entry.checks.get(&check.id));
         let is_starting = is_booting
+            || stored.is_some_and(|it| it.mirrors_maintenance)
             || check.has_result == Some(false)
             || (!own.has_passed_before && self.has_absent_primary(owner));
         let time = Lifecycle::time_to_pass(own, self.now).unwrap_or_default();
