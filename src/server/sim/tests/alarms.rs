@@ -186,6 +186,26 @@ async fn standby_serves_until_the_deadline_of_a_starting_primary_across_election
     }
 }
 
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn restore_keeps_the_standby_of_a_primary_that_starts_or_mirrors_maintenance() {
+    for steps in [
+        r#"a1 agent/maintenance?enable=true; a1 agent/check/register {"Name":"lag","TTL":"1h"}"#,
+        "a1 agent/service/maintenance/disk?enable=true",
+    ] {
+        let cluster = TestCluster::start(1, Protection::None).await;
+        let send = async |request: &str, body: &[u8]| {
+            cluster.server().send_as("", request, body).await.unwrap()
+        };
+        cluster.run(r#"a1 registers {"Name":"disk"}; a1 registers {"Name":"db","Failback":false,"Check":{"AliasService":"disk"}}; a2 registers {"Name":"db","Priority":2}"#).await;
+        cluster.run(&format!("{steps}; a1 dies")).await;
+        let snapshot = send("GET /v1/snapshot", b"").await.body;
+        assert_eq!(send("PUT /v1/snapshot", &snapshot).await.status, 200);
+        let reports = send("GET /v1/catalog/failover", b"").await.json();
+        assert_eq!(reports[0]["Instances"][1]["Role"], "serving", "{steps}");
+    }
+}
+
 /// Returns the most severe problem that would make `status -check` fail, or an empty string.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn run_row(steps: &str) -> String {

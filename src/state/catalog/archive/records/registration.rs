@@ -11,6 +11,7 @@ use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::node::{Meta, Node};
 use lictor_base::model::number::{Priority, Weights};
 use lictor_base::model::service::{Service, TaggedAddress};
+use lictor_base::model::time::Now;
 use rmpv::Value;
 use serde_json::Value as Json;
 
@@ -116,6 +117,14 @@ impl ConsulCodec for Check {
             ("Definition", self.definition.pack()),
             ("LictorSince", self.status_since.pack()),
             ("", optional_entry("LictorHasPassed", self.has_passed_before.then_some(true.into()))),
+            ("", optional_entry("LictorGraceEnd", self.grace_end.map(|it| it.pack()))),
+            (
+                "",
+                optional_entry(
+                    "LictorMirrorsMaintenance",
+                    self.mirrors_maintenance.then_some(true.into()),
+                ),
+            ),
             ("CreateIndex", self.create_revision.pack()),
             ("ModifyIndex", self.modify_revision.pack()),
         ])
@@ -147,8 +156,8 @@ impl ConsulCodec for Check {
             has_passed_before: field(check, "LictorHasPassed")?,
             has_result: None,
             retrying_since: None,
-            grace_end: None,
-            mirrors_maintenance: false,
+            grace_end: Some(field(check, "LictorGraceEnd")?).filter(|it| *it != Now(0)),
+            mirrors_maintenance: field(check, "LictorMirrorsMaintenance")?,
             status_since: field(check, "LictorSince")?,
             create_revision: field(check, "CreateIndex")?,
             modify_revision: field(check, "ModifyIndex")?,
