@@ -11,7 +11,7 @@ use lictor_base::model::check::{Check, maintenance_check_ids};
 use lictor_base::model::definition::{CheckDefinition, Probe};
 use lictor_base::model::health::HealthStatus::Critical;
 use lictor_base::model::limits::OLD_RESULT_TIME;
-use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::process::wall_time;
 use lictor_state::catalog::diff::diff_maps;
