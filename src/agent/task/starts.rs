@@ -52,9 +52,11 @@ impl AgentTask {
             let is_recent =
                 |at: Now| wall.since(at).max(at.since(wall)) <= result_lifetime(definition);
             let is_away = is_in_local_maintenance(&self.local, definition.service_id.as_ref());
+            let guards_primary = guards.contains(&definition.service_id);
             let event =
                 match states.get(id).and_then(|it| it.last_run.as_ref()).filter(|_| is_periodic) {
-                    _ if self.must_hide_start(check) => StartEvent::MaintenanceEnded,
+                    // This is `must_hide_start` for an agent that does not know the servers yet.
+                    _ if is_periodic && is_away && guards_primary => StartEvent::MaintenanceEnded,
                     Some(run)
                         if definition.initial_status.is_none()
                             && run.endpoint.is_some()
@@ -74,7 +76,7 @@ impl AgentTask {
                     Some(_) => StartEvent::Expired,
                     None => StartEvent::Booted,
                 };
-            self.start_check(id, event, guards.contains(&definition.service_id));
+            self.start_check(id, event, guards_primary);
         }
     }
 

@@ -603,7 +603,10 @@ async fn older_servers_keep_the_standby_if_a_primary_restarts_or_moves_during_ma
             let moved = ServiceDefinition { port: 81, ..primary(web(2)) };
             machine.harness.agent.register_service(moved, false).await.unwrap();
         } else {
+            // A client agent assumes the current level until a server responds.
+            machine.set_level(CommandLevel::CURRENT);
             machine.restart_now(1, |_| ()).await;
+            machine.set_level(CommandLevel::TAKEOVER);
             machine.set_probe(Critical, 0);
         }
         advance_time(seconds(20)).await;
