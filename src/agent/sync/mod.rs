@@ -164,11 +164,11 @@ impl SyncScope {
     }
 
     pub(crate) fn mark_restarted_checks(&mut self, before: &LocalView, after: &LocalView) {
-        self.restarted.extend(diff_maps(&before.checks, &after.checks).filter_map(
-            |(id, old, new)| {
-                (new?.is_retrying() && new?.life.has_new_grace(old?.life)).then(|| id.clone())
-            },
-        ));
+        let restarted = diff_maps(&before.checks, &after.checks).filter(|(_, old, new)| {
+            old.zip(*new)
+                .is_some_and(|(old, new)| new.is_retrying() && new.life.has_new_grace(old.life))
+        });
+        self.restarted.extend(restarted.map(|it| it.0.clone()));
     }
 
     /// Marks a service of `self` as re-registered on this agent if `scope` marks it so. If its
