@@ -156,7 +156,7 @@ impl Site {
             }
             ToggleAgentMaintenance => self.toggle_maintenance(0, json!("web"), now).await,
             ToggleClusterMaintenance => {
-                self.toggle_maintenance(1, json!({"node": "n1"}), now).await
+                self.toggle_maintenance(1, json!({"node": "n1"}), now).await;
             }
             AddPeriodicCheck | AddTtlCheck | AddNodeCheck => {
                 let id = format!("added-{}", self.periodic_checks.len() + self.ttl_checks.len());
