@@ -171,10 +171,11 @@ impl SyncScope {
         self.restarted.extend(restarted.map(|it| it.0.clone()));
     }
 
-    /// Marks a service of `self` as re-registered on this agent if `scope` marks it so. If its
-    /// write fails, the retry then still prefers the local tags to those in the catalog.
-    pub(crate) fn copy_reregistered_services_from(&mut self, scope: &Self) {
+    /// Copies the marks of `scope` for the services and checks of `self`. If a write fails, its retry
+    /// then still prefers the local tags to those in the catalog, and still renews the grace.
+    pub(crate) fn copy_marks_from(&mut self, scope: &Self) {
         self.reregistered = self.services.intersection(&scope.reregistered).cloned().collect();
+        self.restarted = self.checks.intersection(&scope.restarted).cloned().collect();
     }
 
     /// Clears the set of locally re-registered services after a successful sync, so that tags
@@ -237,6 +238,7 @@ impl SyncScope {
         self.services.extend(other.services);
         self.checks.extend(other.checks);
         self.reregistered.extend(other.reregistered);
+        self.restarted.extend(other.restarted);
     }
 
     pub(crate) fn checks(&self) -> &BTreeSet<CheckId> {
@@ -257,8 +259,9 @@ pub(crate) fn plan_sync(
         diff.node_registration =
             Some(build_register_command(desired, Some(node_info), None, Vec::new()));
     }
-    let mut checks = collect_differing_checks(entry, desired, scope, &mut diff.deferred_outputs);
     let (services, moved) = (scope.services.iter(), scope.moved_services(desired.local));
+    let mut checks =
+        collect_differing_checks(entry, desired, scope, &moved, &mut diff.deferred_outputs);
     for (id, local) in services.filter_map(|id| desired.local.services.get_key_value(id)) {
         let before = entry.and_then(|entry| entry.services.get(id));
         let catalog_tags = before.filter(|_| !scope.reregistered.contains(id));
@@ -313,14 +316,13 @@ fn collect_differing_checks(
     entry: Option<&Arc<NodeEntry>>,
     desired: &DesiredState<'_>,
     scope: &SyncScope,
+    moved: &BTreeSet<&ServiceId>,
     outputs: &mut BTreeSet<CheckId>,
 ) -> BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> {
     let mut checks: BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> = BTreeMap::new();
-    let moved = scope.moved_services(desired.local);
     for id in &scope.checks {
         let Some(local) = desired.local.checks.get(id) else { continue };
-        if entry.is_some_and(|entry| is_registration_withheld(local, entry, desired.local, &moved))
-        {
+        if entry.is_some_and(|entry| is_registration_withheld(local, entry, desired.local, moved)) {
             continue;
         }
         let state = to_check_registration(local);

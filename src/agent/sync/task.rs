@@ -258,10 +258,14 @@ impl CatalogSyncer {
             result =
                 worst_outcome(result, self.propose_commands_concurrently(final_commands).await);
         }
-        if result == SyncOutcome::InSync
-            && let Some(compared) = &mut self.baseline
-        {
-            compared.pending.clear_reregistered_services(&compared.local);
+        if let Some(compared) = &mut self.baseline {
+            if result == SyncOutcome::InSync {
+                compared.pending.clear_reregistered_services(&compared.local);
+            }
+            // A lasting refusal of another write must not renew the graces with each retry.
+            if result != SyncOutcome::NoLeader {
+                compared.pending.restarted.clear();
+            }
         }
         let outcome = worst_outcome(outcome, result);
         SyncReport { outcome, deferred_outputs, scope }
@@ -350,7 +354,7 @@ impl CatalogSyncer {
             let mut pending =
                 SyncScope::from_commands(plan.commands.iter().chain(&plan.final_commands));
             pending.add_unsettled_checks(&scope, &entry, &local);
-            pending.copy_reregistered_services_from(&scope);
+            pending.copy_marks_from(&scope);
             if let Some(before) = before.filter(|_| self.synced_since.is_some()) {
                 self.foreign.postpone_removals(&mut plan, &entry, &before, now);
             }

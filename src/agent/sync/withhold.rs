@@ -28,15 +28,13 @@ pub(super) fn is_registration_withheld(
         let both = entry.services.get(id).zip(local.services.get(id));
         both.is_some_and(|(stored, own)| stored.name == own.definition.name)
     };
+    let owner = check.definition.service_id.as_ref();
+    if check.life.phase == Phase::Returning && is_in_local_maintenance(local, owner) {
+        // The maintenance check stays until the result arrives.
+        return true;
+    }
     (check.life.is_pending() || awaits_new_address(check, moved))
-        && match &check.definition.service_id {
-            // The maintenance check stays until the result arrives.
-            owner
-                if check.life.phase == Phase::Returning
-                    && is_in_local_maintenance(local, owner.as_ref()) =>
-            {
-                true
-            }
+        && match owner {
             Some(id) => has_instance(id),
             // A server without services of its own still has the service `consul`.
             None if local.services.is_empty() => !entry.services.is_empty(),

@@ -14,6 +14,7 @@ use lictor_base::model::limits::OLD_RESULT_TIME;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::process::wall_time;
+use lictor_state::catalog::CommandLevel;
 use lictor_state::catalog::diff::diff_maps;
 
 use crate::lifecycle::{
@@ -23,7 +24,6 @@ use crate::lifecycle::{
 use crate::local::{self, CheckChange};
 use crate::maintenance::is_in_local_maintenance;
 use crate::store::{PersistedCheckState, PersistedRun};
-use crate::sync::legacy;
 use crate::sync::withhold::is_handed_over;
 use crate::task::results::PublishTo;
 use crate::task::{AgentTask, STATES_WRITE_DELAY};
@@ -56,7 +56,12 @@ impl AgentTask {
             let event =
                 match states.get(id).and_then(|it| it.last_run.as_ref()).filter(|_| is_periodic) {
                     // This is `must_hide_start` for an agent that does not know the servers yet.
-                    _ if is_periodic && is_away && guards_primary => StartEvent::MaintenanceEnded,
+                    run if is_periodic && is_away && guards_primary => {
+                        if let Some(run) = run {
+                            self.tracker.resume_last_result(id, run.at, run.streak);
+                        }
+                        StartEvent::MaintenanceEnded
+                    }
                     Some(run)
                         if definition.initial_status.is_none()
                             && run.endpoint.is_some()
@@ -257,11 +262,12 @@ impl AgentTask {
     /// Servers up to 0.17.0 would remove the standby from DNS if a primary's check started as critical
     /// during maintenance.
     fn must_hide_start(&self, check: &LocalCheck) -> bool {
-        let LocalView { checks, cluster_maintenance, .. } = &self.local;
-        check.definition.probe.timing().is_some()
-            && maintenance_check_ids(check.definition.service_id.as_ref())
-                .any(|id| checks.contains_key(&*id) || cluster_maintenance.contains_key(&*id))
-            && legacy::must_stay_in_maintenance(check, &self.local, self.proposer.command_level())
+        let owner = check.definition.service_id.as_ref();
+        let mut ids = maintenance_check_ids(owner);
+        self.proposer.command_level() < CommandLevel::GRACE
+            && check.definition.probe.timing().is_some()
+            && (is_in_local_maintenance(&self.local, owner)
+                || ids.any(|id| self.local.cluster_maintenance.contains_key(&*id)))
     }
 
     /// Releases the critical status of the checks that are too slow to replace their old result.

@@ -626,3 +626,57 @@ async fn results_for_a_new_port_reach_the_catalog_together_with_it() {
         assert_eq!(machine.observe(3).await, expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn alias_whose_target_expired_during_maintenance_has_time_to_start() {
+    for is_updated in [true, false] {
+        let machine = Machine::start(primary(web(1))).await;
+        let (agent, ttl) = (&machine.harness.agent, ttl_check("d", 60));
+        agent.register_service(service("db", vec![ttl.clone()]), false).await.unwrap();
+        agent.update_ttl(&ttl.id, Passing, String::new()).await.unwrap();
+        let (service_id, alias) = (Some(service_id("web")), alias_check("a", None, Some("db")));
+        agent.register_check(CheckDefinition { service_id, ..alias }).await.unwrap();
+        for (is_enabled, duration_s) in [(true, 100), (false, 20)] {
+            machine.set_maintenance(&json!("db"), is_enabled).await;
+            advance_time(seconds(duration_s)).await;
+            assert!(machine.is_standby_healthy() && !machine.is_primary_held());
+        }
+        if is_updated {
+            agent.update_ttl(&ttl.id, Passing, String::new()).await.unwrap();
+        }
+        advance_time(seconds(15)).await;
+        assert_eq!((machine.state() == '+', machine.is_primary_held()), (is_updated, !is_updated));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewed_grace_reaches_the_catalog_after_a_failed_write() {
+    let machine = Machine::start(primary(web(1))).await;
+    let grace_end = || {
+        let view = machine.harness.reader.load();
+        view.node("n1").unwrap().checks.values().find_map(|it| it.grace_end).unwrap()
+    };
+    machine.set_probe(Critical, 2);
+    machine.cycle_maintenance(&json!({"service": "web"})).await;
+    advance_time(seconds(20)).await;
+    let first = grace_end();
+    machine.cycle_maintenance(&json!({"service": "web"})).await;
+    advance_time(seconds(1)).await;
+    for has_leader in [false, true] {
+        machine.harness.cluster.has_leader.store(has_leader, Ordering::SeqCst);
+        advance_time(seconds(5)).await;
+    }
+    assert!(first.after(seconds(20)) < grace_end());
+}
+
+#[tokio::test(start_paused = true)]
+async fn primary_whose_agent_restarts_during_maintenance_keeps_its_success_threshold() {
+    let check = CheckDefinition { success_before_passing: 3, ..interval_check("c", 60) };
+    let mut machine = Machine::start(primary(service("web", vec![check]))).await;
+    machine.set_maintenance(&json!("web"), true).await;
+    machine.set_probe(Critical, 0);
+    machine.restart(1, |_| ()).await;
+    let harness = &machine.harness;
+    harness.wait_until("it passes", |_| harness.format_catalog().contains("check c passing")).await;
+    assert_eq!(harness.prober.run_count("c"), 3);
+}

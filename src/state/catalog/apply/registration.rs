@@ -249,7 +249,8 @@ pub(super) fn register_check(
     let before = entry.checks.get(&state.id).cloned();
     let has_passed_before = has_passed_before(before.as_deref(), state);
     let now = catalog.tables.clock;
-    let continued = find_continued_failure(entry, state);
+    let is_starting = state.grace.is_some() || state.is_retrying;
+    let continued = is_starting.then(|| find_continued_failure(entry, state)).flatten();
     let grace_end = continued.and_then(|it| it.grace_end);
     let mut after = Check {
         node: entry.node.name.clone(),
