@@ -8,6 +8,8 @@
 //! In the end, a stopped primary must be held, and a running one must resolve. `SEQUENCE_DEPTH`
 //! sets the number of events.
 
+use std::collections::BTreeSet;
+use std::thread;
 use std::time::Duration;
 
 use lictor_base::model::check::FIRST_RUN_MAX;
@@ -16,6 +18,7 @@ use lictor_base::model::health::HealthStatus::{Critical, Passing};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::{Catalog, CommandLevel};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use self::Event::*;
 use super::machine::{Machine, primary};
@@ -28,13 +31,19 @@ use crate::fixture::{
 fn all_sequences_keep_the_invariants() {
     let depth = std::env::var("SEQUENCE_DEPTH").map_or(3, |it| it.parse().unwrap());
     let count = EVENTS.len().pow(depth);
-    let violations = (0..count).filter_map(|number| {
+    let find_violation = |number: usize| {
         let digits = (0..depth).rev().map(|place| number / EVENTS.len().pow(place) % EVENTS.len());
         let events: Vec<Event> = digits.map(|digit| EVENTS[digit]).collect();
         run(&events, CommandLevel::CURRENT).err().map(|it| format!("{events:?}: {it}"))
+    };
+    let cores = thread::available_parallelism().unwrap().get();
+    let violations: BTreeSet<String> = thread::scope(|scope| {
+        let share = |first| (first..count).step_by(cores).filter_map(find_violation);
+        let threads: Vec<_> =
+            (0..cores).map(|first| scope.spawn(move || Vec::from_iter(share(first)))).collect();
+        threads.into_iter().flat_map(|it| it.join().unwrap()).collect()
     });
-    let violations: Vec<String> = violations.collect();
-    assert!(violations.is_empty(), "{} of {count}:\n{}", violations.len(), violations.join("\n"));
+    assert!(violations.is_empty(), "{} of {count}: {violations:#?}", violations.len());
 }
 
 #[test]
@@ -72,7 +81,12 @@ fn run(events: &[Event], level: CommandLevel) -> Verdict {
                 return Ok(());
             }
         }
+        if site.stopped_at.is_some() && site.is_in_maintenance() {
+            // During maintenance, a check that has never passed gets a second grace.
+            site.step(Wait(15)).await?;
+        }
         match site.machine.state() {
+            _ if site.machine.is_primary_held() => Ok(()),
             _ if site.stopped_at.is_some() => Err("a stopped primary was not replaced"),
             'm' if site.is_in_maintenance() => Ok(()),
             '+' if !site.is_in_maintenance() => Ok(()),
@@ -90,16 +104,28 @@ struct Site {
     started_at: Now,
     /// Whether the agent's and the cluster's maintenance apply.
     maintenance: [bool; 2],
-    periodic_checks: Vec<String>,
+    periodic_checks: Vec<PeriodicCheck>,
     ttl_checks: Vec<String>,
-    /// The time of the first event that has given the process time to start since its last pass.
-    /// Only the end of a maintenance renews it.
-    grace_start: Option<Now>,
     /// Since when a TTL check may have been critical. The wait for it is not extended either.
     ttl_awaited_since: Option<Now>,
     /// Whether no run has passed since the end of a maintenance.
     is_unproven: bool,
     is_standby_serving: bool,
+}
+
+struct PeriodicCheck {
+    id: String,
+    is_of_node: bool,
+    /// The end of the first grace since its last pass. Only the end of a maintenance renews it.
+    grace_end: Option<Now>,
+    /// When a successful run ends, unless an event cancels it.
+    passes_at: Option<Instant>,
+}
+
+impl PeriodicCheck {
+    fn new(id: &str, is_of_node: bool, grace_end: Option<Now>) -> Self {
+        Self { id: id.to_owned(), is_of_node, grace_end, passes_at: None }
+    }
 }
 
 impl Site {
@@ -114,9 +140,8 @@ impl Site {
             stopped_at: None,
             started_at: Now(0),
             maintenance: [false; 2],
-            periodic_checks: vec!["c".to_owned()],
+            periodic_checks: vec![PeriodicCheck::new("c", false, None)],
             ttl_checks: Vec::new(),
-            grace_start: None,
             ttl_awaited_since: None,
             is_unproven: false,
             is_standby_serving: false,
@@ -130,18 +155,28 @@ impl Site {
         self.apply(event).await;
         advance_time(EVENT_PAUSE).await;
         let harness = &self.machine.harness;
-        if self.stopped_at.is_none() && !harness.prober.runs.lock().unwrap().is_empty() {
-            self.grace_start = None;
-            self.is_unproven &= harness.prober.run_count("c") == 0;
+        let runs = harness.prober.runs.lock().unwrap().clone();
+        let first_success =
+            |id: &str| runs.iter().find(|it| self.stopped_at.is_none() && it.0 == id);
+        for check in &mut self.periodic_checks {
+            check.passes_at =
+                check.passes_at.or(first_success(&check.id).map(|it| it.1 + RUN_TIME));
+            if check.passes_at.take_if(|it| *it <= Instant::now()).is_some() {
+                check.grace_end = None;
+            }
         }
+        self.is_unproven &= first_success("c").is_none();
         let versions = harness.cluster.versions.lock().unwrap().replace(Vec::new());
         versions.iter().flatten().try_for_each(|catalog| self.check_invariants(catalog))
     }
 
     async fn apply(&mut self, event: Event) {
         let (agent, now) = (self.machine.harness.agent.clone(), self.machine.harness.cluster.now());
-        if matches!(event, Move | Crash | LeaveAndReturn | Reboot) {
-            self.grace_start.get_or_insert(now);
+        for check in &mut self.periodic_checks {
+            if matches!((event, &*check.id), (Move, "c") | (Crash | LeaveAndReturn | Reboot, _)) {
+                check.grace_end.get_or_insert(now.after(FIRST_RUN_MAX));
+                check.passes_at = None;
+            }
         }
         if matches!(
             (event, &self.ttl_checks[..]),
@@ -160,13 +195,17 @@ impl Site {
             }
             AddPeriodicCheck | AddTtlCheck | AddNodeCheck => {
                 let id = format!("added-{}", self.periodic_checks.len() + self.ttl_checks.len());
-                let (check, ids) = match event {
-                    AddTtlCheck => (ttl_check(&id, 600), &mut self.ttl_checks),
-                    _ => (interval_check(&id, INTERVAL_S), &mut self.periodic_checks),
+                let is_of_node = matches!(event, AddNodeCheck);
+                let check = if matches!(event, AddTtlCheck) {
+                    self.ttl_checks.push(id.clone());
+                    ttl_check(&id, 600)
+                } else {
+                    let grace_end = Some(now.after(seconds(INTERVAL_S)));
+                    self.periodic_checks.push(PeriodicCheck::new(&id, is_of_node, grace_end));
+                    interval_check(&id, INTERVAL_S)
                 };
-                ids.push(id);
                 self.update_probes();
-                let service_id = (!matches!(event, AddNodeCheck)).then(|| service_id("web"));
+                let service_id = (!is_of_node).then(|| service_id("web"));
                 agent.register_check(CheckDefinition { service_id, ..check }).await.unwrap();
             }
             Move => {
@@ -197,7 +236,11 @@ impl Site {
     async fn toggle_maintenance(&mut self, kind: usize, target: Value, now: Now) {
         self.maintenance[kind] ^= true;
         if !self.is_in_maintenance() {
-            self.grace_start = Some(now);
+            let covers_node = target.get("node").is_some();
+            for check in self.periodic_checks.iter_mut().filter(|it| covers_node || !it.is_of_node)
+            {
+                (check.grace_end, check.passes_at) = (Some(now.after(FIRST_RUN_MAX)), None);
+            }
             self.is_unproven = true;
         }
         self.machine.set_maintenance(&target, self.maintenance[kind]).await;
@@ -215,7 +258,7 @@ impl Site {
     fn update_probes(&self) {
         let prober = &self.machine.harness.prober;
         *prober.delay.lock().unwrap() = RUN_TIME;
-        for id in &self.periodic_checks {
+        for PeriodicCheck { id, .. } in &self.periodic_checks {
             prober.set_result(id, if self.stopped_at.is_some() { Critical } else { Passing }, "");
         }
     }
@@ -234,9 +277,11 @@ impl Site {
         if let Some(hold) = catalog.maintenance_and_holds().find(|it| it.is_failover) {
             let has_failed =
                 self.stopped_at.is_some() || hold.since.since(self.started_at) <= RUN_TIME;
-            let has_ended = |start| FIRST_RUN_MAX <= hold.since.since(start);
-            let has_grace_ended = self.grace_start.is_none_or(has_ended)
-                || self.ttl_awaited_since.is_some_and(has_ended);
+            let has_grace_ended = self
+                .periodic_checks
+                .iter()
+                .any(|it| it.grace_end <= Some(hold.since))
+                || self.ttl_awaited_since.is_some_and(|it| FIRST_RUN_MAX <= hold.since.since(it));
             if !(has_failed && has_grace_ended) {
                 return Err("the primary was held without a lasting failure");
             }
