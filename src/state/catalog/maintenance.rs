@@ -75,9 +75,15 @@ impl Catalog {
     pub fn has_failed_before_maintenance(&self, node: &NodeName, id: &CheckId) -> bool {
         let find = |id: &str| self.nodes.get(node)?.checks.get(id);
         find(id.folded()).filter(|it| it.status == HealthStatus::Critical).is_some_and(|check| {
-            let ids = maintenance_check_ids(check.service.as_ref().map(|it| &it.id));
-            let start = ids.filter_map(|id| Some(find(&id)?.status_since)).min();
-            start.is_some_and(|start| check.status_since < start)
+            let owner = check.service.as_ref().map(|it| &it.id);
+            let starts =
+                maintenance_check_ids(owner).filter_map(|id| Some(find(&id)?.status_since));
+            // A failure causes its hold in the same command, and maintenance reuses the hold's check.
+            let may_have_caused_hold = !check.is_maintenance()
+                && owner.is_some_and(|id| self.describe_failover_exclusion(node, id).is_some());
+            starts.min().is_some_and(|start| {
+                check.status_since < start || (check.status_since == start && may_have_caused_hold)
+            })
         })
     }
 

@@ -271,6 +271,19 @@ async fn request_that_ends_maintenance_skips_a_check_that_was_already_critical()
 }
 
 #[tokio::test(start_paused = true)]
+async fn request_that_ends_maintenance_skips_the_check_that_caused_a_hold() {
+    let machine = Machine::start(primary(web(1))).await;
+    machine.set_probe(Critical, 8);
+    machine.harness.wait_until("it is held", |_| machine.is_primary_held()).await;
+    advance_time(seconds(1)).await;
+    machine.set_maintenance(&json!("web"), true).await;
+    let (agent, started) =
+        (machine.harness.agent.clone().with_rerun_wait(seconds(45)), Instant::now());
+    agent.set_service_maintenance(&service_id("web"), None).await.unwrap();
+    assert_eq!(started.elapsed().as_secs(), 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn primary_that_passes_at_the_end_of_its_grace_is_not_held() {
     let check = CheckDefinition { success_before_passing: 3, ..interval_check("c", 10) };
     let machine = Machine::start(primary(service("web", vec![check]))).await;
