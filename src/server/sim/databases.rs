@@ -5,17 +5,21 @@
 //!   releases one.
 //! - No instance is held unless a check has failed, an instance was deregistered, or its machine
 //!   was out of reach for long. The simulation's own facts decide that, and not the catalog.
+//! - A standby that serves does not begin to wait for a primary that is still starting.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::marker::AWAITED_PRIMARY_PREFIX;
 use lictor_base::model::number::Revision;
+use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
+use lictor_state::catalog::state::Instance;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -38,11 +42,14 @@ struct Database {
     is_reliable: bool,
     /// Whether the script sets a clock wrong, which can end the wait for a starting primary early.
     has_wrong_clock: bool,
+    has_new_ports: bool,
     hosts: Hosts,
     /// The machines of the priorities 1 to 3.
     machines: Vec<HostId>,
     /// The priorities whose process is down.
     failing: Mutex<BTreeSet<u8>>,
+    /// The time at which each priority opens each of its new ports.
+    new_ports: Mutex<BTreeMap<(u8, u16), Instant>>,
     quiet: CancellationToken,
     history: Mutex<DatabaseHistory>,
 }
@@ -54,6 +61,8 @@ struct DatabaseHistory {
     revision: Revision,
     /// The priority that DNS named last.
     serving: Option<u16>,
+    /// If a standby was serving in the last sample, since when each better priority was critical.
+    absences: BTreeSet<(u16, Now)>,
     /// The priorities that a failover has passed over.
     replaced: BTreeSet<u16>,
     /// The priorities that are being deployed. A sample can miss their maintenance.
@@ -76,9 +85,11 @@ impl DatabaseWorkload {
                     name,
                     is_reliable,
                     has_wrong_clock,
+                    has_new_ports: script.has_new_ports,
                     hosts: hosts.clone(),
                     machines: machines.clone(),
                     failing: Mutex::default(),
+                    new_ports: Mutex::default(),
                     quiet: CancellationToken::new(),
                     history: Mutex::new(DatabaseHistory {
                         has_evidence,
@@ -126,7 +137,7 @@ impl Database {
     async fn run_instance(self: Arc<Self>, priority: u8, mut rng: Rng) {
         let host = self.machines[usize::from(priority - 1)];
         let mut id = format!("{}-{priority}", self.name);
-        while self.register(host, &id, priority).await.is_none() {
+        while self.register(host, &id, priority, PORT).await.is_none() {
             sleep(SAMPLE_INTERVAL).await;
         }
         for round in 0..ROUNDS {
@@ -137,20 +148,22 @@ impl Database {
             lock(&self.history).has_evidence |= 3 <= choice;
             match choice {
                 0 => {
-                    let mut check = self.check(priority);
+                    let mut check = self.check(priority, PORT);
                     (check["Name"], check["ServiceID"]) =
                         (json!(format!("{id}-check-{round}")), json!(id));
                     agent.put("/v1/agent/check/register", &check).await;
                 }
                 1 | 2 => {
                     lock(&self.history).draining.insert(priority.into());
-                    deploy(&agent, &id, choice == 2).await;
+                    let port = PORT + 1 + u16::from(round);
+                    let change = self.move_to_new_port(host, &id, priority, port, &mut rng);
+                    deploy(&agent, &id, choice == 2, change).await;
                     lock(&self.history).draining.remove(&priority.into());
                 }
                 3 => {
                     agent.put(&format!("/v1/agent/service/deregister/{id}"), &Value::Null).await;
                     id = format!("{}-{priority}-{round}", self.name);
-                    self.register(host, &id, priority).await;
+                    self.register(host, &id, priority, PORT).await;
                 }
                 _ => {
                     lock(&self.failing).insert(priority);
@@ -161,12 +174,30 @@ impl Database {
         }
     }
 
+    /// The port opens during the maintenance or after it.
+    async fn move_to_new_port(
+        &self,
+        host: HostId,
+        id: &str,
+        priority: u8,
+        port: u16,
+        rng: &mut Rng,
+    ) {
+        if self.has_new_ports {
+            lock(&self.history).has_evidence |= self.has_wrong_clock;
+            let opens_at = Instant::now() + STARTUP_TIME.mul_f64(rng.f64());
+            lock(&self.new_ports).insert((priority, port), opens_at);
+            sleep(2 * SAMPLE_INTERVAL).await;
+            self.register(host, id, priority, port).await;
+        }
+    }
+
     /// Listens unless the instance is failing. After a power cut, the primary starts slowly.
     async fn run_process(self: Arc<Self>, priority: u8) {
         let (host, address) = (self.machines[usize::from(priority - 1)], self.address(priority));
         let net = &self.hosts.servers.net;
-        let (process, mut listener, mut ready_at) =
-            (net.attach_process(address), None, Instant::now());
+        let (process, mut listeners, mut ready_at) =
+            (net.attach_process(address), BTreeMap::new(), Instant::now());
         loop {
             let is_off = self.hosts.process(host).is_none()
                 && !net.has_working_link([self.hosts.ip(host), address]);
@@ -175,25 +206,30 @@ impl Database {
                 lock(&self.history).has_evidence |= self.has_wrong_clock;
             }
             if Instant::now() < ready_at || lock(&self.failing).contains(&priority) {
-                listener = None;
-            } else if listener.is_none() {
-                listener = Some(process.listen(PORT));
+                listeners.clear();
+            } else {
+                let ports = lock(&self.new_ports);
+                let open =
+                    ports.iter().filter(|((it, _), at)| *it == priority && **at <= Instant::now());
+                for port in open.map(|((_, port), _)| *port).chain([PORT]) {
+                    listeners.entry(port).or_insert_with(|| process.listen(port));
+                }
             }
             sleep(SAMPLE_INTERVAL).await;
         }
     }
 
-    async fn register(&self, host: HostId, id: &str, priority: u8) -> Option<Value> {
+    async fn register(&self, host: HostId, id: &str, priority: u8, port: u16) -> Option<Value> {
         let definition = json!({
-            "ID": id, "Name": self.name, "Address": self.address(priority), "Port": PORT,
-            "Priority": priority, "Failback": false, "Check": self.check(priority),
+            "ID": id, "Name": self.name, "Address": self.address(priority), "Port": port,
+            "Priority": priority, "Failback": false, "Check": self.check(priority, port),
         });
         self.hosts.handle(host)?.put("/v1/agent/service/register", &definition).await
     }
 
     /// The long timeout lets the check survive a slow or lossy network.
-    fn check(&self, priority: u8) -> Value {
-        json!({"TCP": SocketAddr::new(self.address(priority), PORT), "Interval": "1s", "Timeout": "60s"})
+    fn check(&self, priority: u8, port: u16) -> Value {
+        json!({"TCP": SocketAddr::new(self.address(priority), port), "Interval": "1s", "Timeout": "60s"})
     }
 
     fn address(&self, priority: u8) -> IpAddr {
@@ -233,7 +269,10 @@ impl DatabaseHistory {
         }
         let Some(service) = view.service(name) else { return };
         let healthy = service.instances.values().filter(|it| it.status() != HealthStatus::Critical);
-        let Some(best) = healthy.map(|it| it.service.priority.0).min() else { return };
+        let best = healthy.map(|it| it.service.priority.0).min();
+        let instances: Vec<_> = service.instances.values().map(Arc::as_ref).collect();
+        self.check_serving_standby(&instances, best);
+        let Some(best) = best else { return };
         if self.replaced.contains(&best) {
             self.violations.insert(format!("resolves to priority {best}, which was replaced"));
         }
@@ -253,16 +292,45 @@ impl DatabaseHistory {
             self.replaced.extend((1..best).filter(is_down));
         }
     }
+
+    fn check_serving_standby(&mut self, instances: &[&Instance], best: Option<u16>) {
+        let Some(serving) = best.or(self.serving) else { return };
+        let checks = || {
+            instances.iter().flat_map(|it| it.checks().map(|check| (it.service.priority.0, check)))
+        };
+        let failed = || {
+            checks().filter(|(it, check)| *it < serving && check.status == HealthStatus::Critical)
+        };
+        let absences: BTreeSet<_> = failed().map(|(it, check)| (it, check.status_since)).collect();
+        // A primary may also have resolved briefly between two samples.
+        let has_stayed_away =
+            |priority| absences.intersection(&self.absences).any(|it| it.0 == priority);
+        if checks()
+            .any(|(it, check)| it == serving && check.notes.starts_with(AWAITED_PRIMARY_PREFIX))
+            && failed().any(|(_, check)| check.grace_end.is_some())
+            && (1..serving).all(has_stayed_away)
+        {
+            self.violations
+                .insert(format!("made priority {serving} wait, although it was serving"));
+        }
+        self.absences = if best.is_some() { absences } else { BTreeSet::new() };
+    }
 }
 
 /// Starts and ends maintenance, as a deploy job does that knows nothing of failovers.
-async fn deploy(agent: &AgentHandle, id: &str, is_stored_in_cluster: bool) {
+async fn deploy(
+    agent: &AgentHandle,
+    id: &str,
+    is_stored_in_cluster: bool,
+    change: impl Future<Output = ()>,
+) {
     let [start, end] = if is_stored_in_cluster {
         ["PUT", "DELETE"].map(|it| format!("{it} /v1/catalog/maintenance?node=_agent&service={id}"))
     } else {
         [true, false].map(|it| format!("PUT /v1/agent/service/maintenance/{id}?enable={it}"))
     };
     if agent.send(&start, &Value::Null).await.is_some_and(|it| it.status == 200) {
+        change.await;
         sleep(DEPLOY_TIME).await;
         agent.send(&end, &Value::Null).await;
     }

@@ -21,6 +21,7 @@
 //! - `updates`: two clients compete for the names of a dynamic zone.
 //! - `api`: applications on every machine use services, checks, locks and blocking queries.
 //! - `databases`: three machines run [services with `failback = false`](super::databases).
+//!   With `new-ports`, each of their deploys moves an instance to a port that opens late.
 //! - `fleet`: the many client agents each hold a session, instead of running the usual workload.
 //! - `routine`: the steps are routine operations, so no agent may raise a problem.
 //! - `link 1000 2s`: all hosts share 1,000 kbit/s with a queue of 2 s, and their
@@ -63,6 +64,7 @@ pub(super) struct SimScript {
     /// Whether the client agents hold sessions, and have no workload of external instances.
     pub(super) is_fleet: bool,
     pub(super) has_databases: bool,
+    pub(super) has_new_ports: bool,
     /// Whether the run fails if an agent raises a problem.
     pub(super) is_routine: bool,
     pub(super) link: Option<LinkCapacity>,
@@ -293,6 +295,7 @@ impl SimScript {
             ["updates"] => self.has_updates = true,
             ["api"] => self.has_applications = true,
             ["databases"] => self.has_databases = true,
+            ["new-ports"] => self.has_new_ports = true,
             ["fleet"] => self.is_fleet = true,
             ["routine"] => self.is_routine = true,
             ["link", rate, queue] => {
@@ -433,6 +436,7 @@ impl fmt::Display for SimScript {
             has_applications,
             is_fleet,
             has_databases,
+            has_new_ports,
             is_routine,
             link,
             protection,
@@ -453,6 +457,7 @@ impl fmt::Display for SimScript {
             (*has_applications, "api"),
             (*is_fleet, "fleet"),
             (*has_databases, "databases"),
+            (*has_new_ports, "new-ports"),
             (*is_routine, "routine"),
             (*protection == Protection::Acl, "acl"),
             (*protection == Protection::Enrolled, "enrolled"),
