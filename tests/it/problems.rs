@@ -1,5 +1,6 @@
 //! Tests that the problems of one agent reach `lictor status` and the metrics of the others.
 
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
@@ -232,6 +233,30 @@ fn watch_reports_problems_and_the_loss_of_all_servers() {
     }
     server.kill();
     wait_for_input(r#""Subject":"watch""#);
+}
+
+#[test]
+fn failed_run_of_a_starting_instance_fails_the_status_of_its_service() {
+    let (agent, silent) = (TestAgent::dev().start(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let check = |address| json!({"HTTP": format!("http://{address}/v1/none"), "Interval": "1h", "Timeout": "30m"});
+    let checks = [agent.http, silent.local_addr().unwrap()].map(check);
+    for service in [json!({"Name": "web"}), json!({"Name": "web", "ID": "new", "Checks": checks})] {
+        agent.http_ok("PUT", "/v1/agent/service/register", &service.to_string());
+    }
+    let wait_for_failure = || {
+        wait_until("the status shows the failed run of a starting instance", || {
+            let output = status_command(&agent, "").arg("web").output().unwrap();
+            let text = String::from_utf8(output.stdout).unwrap();
+            output.status.code() == Some(1) && text.contains("starting") && text.contains("404")
+        });
+        assert_eq!(run_status(&agent, "").0, Some(0), "the whole site keeps its allowance");
+    };
+    wait_for_failure();
+    // The second check never ends, so the instance keeps its maintenance check.
+    for query in ["enable=true", "enable=false&no-wait"] {
+        agent.http_ok("PUT", &format!("/v1/agent/service/maintenance/new?{query}"), "");
+    }
+    wait_for_failure();
 }
 
 fn write_zone(dir: &Path, address: &str) {

@@ -71,6 +71,14 @@ class Availability(PageTest):
         agent.put("agent/service/register", {"Name": "db", "ID": "url", "Address": "http://10.0.0.1:80"})
         self.browser.sees("bad address url on m1", "db degraded")
 
+    def test_starting_instance_shows_why_its_check_fails(self):
+        agent = self.start()
+        closed = self.enterContext(socket.socket())
+        closed.bind(("127.0.0.1", 0))
+        check = {"TCP": f"127.0.0.1:{closed.getsockname()[1]}", "Interval": "1h"}
+        agent.put("agent/service/register", {"Name": "db", "ID": "new", "Check": check})
+        self.browser.sees("starting new on m1", "refused")
+
     def test_pages_work_without_the_history(self):
         self.example()
         self.browser.devtools("Network.enable")
