@@ -40,7 +40,7 @@ fn all_sequences_keep_the_invariants() {
     let violations: BTreeSet<String> = thread::scope(|scope| {
         let share = |first| (first..count).step_by(cores).filter_map(find_violation);
         let threads: Vec<_> =
-            (0..cores).map(|first| scope.spawn(move || Vec::from_iter(share(first)))).collect();
+            (0..cores).map(|first| scope.spawn(move || share(first).collect::<Vec<_>>())).collect();
         threads.into_iter().flat_map(|it| it.join().unwrap()).collect()
     });
     assert!(violations.is_empty(), "{} of {count}: {violations:#?}", violations.len());
