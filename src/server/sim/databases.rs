@@ -13,8 +13,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fastrand::Rng;
+use lictor_base::model::cause::CheckCause;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::marker::AWAITED_PRIMARY_PREFIX;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
@@ -305,8 +305,7 @@ impl DatabaseHistory {
         // A primary may also have resolved briefly between two samples.
         let has_stayed_away =
             |priority| absences.intersection(&self.absences).any(|it| it.0 == priority);
-        if checks()
-            .any(|(it, check)| it == serving && check.notes.starts_with(AWAITED_PRIMARY_PREFIX))
+        if checks().any(|(it, check)| it == serving && check.cause() == CheckCause::Waiting)
             && failed().any(|(_, check)| check.grace_end.is_some())
             && (1..serving).all(has_stayed_away)
         {
