@@ -6,6 +6,7 @@ use std::fmt::Debug;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -77,6 +78,17 @@ pub enum TcpConnection {
 }
 
 impl TcpConnection {
+    /// Lets the calling runtime poll the socket. Without a free file descriptor, the previous runtime
+    /// continues to do so.
+    pub fn move_to_current_runtime(&mut self) {
+        if let Self::System(stream) = self
+            && let Ok(copy) = stream.as_fd().try_clone_to_owned()
+            && let Ok(moved) = TcpStream::from_std(copy.into())
+        {
+            *stream = moved;
+        }
+    }
+
     /// Waits for the next byte and returns it without consuming it, or `None` at the end.
     pub(crate) async fn peek(&self) -> io::Result<Option<u8>> {
         match self {

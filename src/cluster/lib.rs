@@ -11,6 +11,8 @@ pub mod gossip;
 
 pub mod raft;
 
+pub mod raft_threads;
+
 pub mod remote;
 
 pub mod leader;

@@ -91,6 +91,7 @@ use lictor_base::tls::TlsError;
 use lictor_base::util::terminal::quote_for_shell;
 use lictor_cluster::gossip::GossipError;
 use lictor_cluster::raft::RaftNodeError;
+use lictor_cluster::raft_threads;
 use lictor_config::{ConfigLoadError, ConfigSources, LoadedConfig};
 use lictor_dns::forward;
 
@@ -120,6 +121,9 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
     let host = SystemHost::from_env();
     let loaded = load_config(sources)?;
     limit_workers(loaded.config.settings.cores_max.into());
+    if loaded.config.server && loaded.config.data_dir.is_some() {
+        raft_threads::start().map_err(ServerError::Runtime)?;
+    }
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(worker_count());

@@ -363,6 +363,13 @@ impl AgentConnection {
         Self::Encrypted(Box::new(EncryptedStream { stream, server }))
     }
 
+    pub fn socket_mut(&mut self) -> &mut TcpConnection {
+        match self {
+            Self::Plaintext(socket) => socket,
+            Self::Encrypted(encrypted) => encrypted.stream.get_mut().0,
+        }
+    }
+
     /// Fails if this is a connection to a server whose key is revoked.
     fn check_revocation(&self) -> io::Result<()> {
         if let Self::Encrypted(encrypted) = self

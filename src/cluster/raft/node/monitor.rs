@@ -23,7 +23,7 @@ use crate::raft::legacy::probe_command_set_version;
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::levels::PeerCommandLevels;
-use crate::raft::node::timing::TimingEstimator;
+use crate::raft::node::timing::{TimingEstimator, measure_round_trip};
 use crate::raft::types::EncodedCommand;
 
 /// Caches the status of the other servers.
@@ -178,13 +178,15 @@ impl PeerMonitor {
         let (started, before) = (Instant::now(), consensus.load().metrics());
         let report = request_status_report(&self.network, server, REPORT_TIMEOUT).await;
         if let Ok(report) = &report {
-            self.timing.record_round_trip(server.0, started.elapsed());
+            let response_time = started.elapsed();
             if before.current_leader == Some(server.0) {
                 // A leader with a quorum reports an age of zero.
                 let (term, age) = (before.current_term, report.last_contact);
                 let loss = QuorumLoss { term, age, reported_at: Instant::now() };
                 *lock(&self.quorum_loss) = (!age.is_zero()).then_some(loss);
             }
+            let round_trip = measure_round_trip(&self.network, server, response_time).await;
+            self.timing.record_round_trip(server.0, round_trip);
         }
         let level = match report.as_ref().ok() {
             Some(PeerReport { level: None, .. }) => {

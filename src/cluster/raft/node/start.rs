@@ -39,6 +39,7 @@ use crate::raft::state_machine::mirror::CatalogMirror;
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
 use crate::raft::state_machine::state::Replica;
 use crate::raft::types::PeerNode;
+use crate::raft_threads;
 
 /// Opens or creates the log and the on-disk catalog, and starts a Raft node.
 ///
@@ -54,7 +55,7 @@ pub fn start(
     mut options: RaftOptions,
     publisher: ViewPublisher,
 ) -> BoxFuture<'static, Result<RaftNode, RaftNodeError>> {
-    Box::pin(async move {
+    Box::pin(raft_threads::run(Box::pin(async move {
         let data_dir = options.data_dir.take();
         let path = data_dir.as_ref().map(|data_dir| data_dir.path().to_owned());
         let health = Arc::new(DiskHealth::new(path, FREE_BYTES_MIN));
@@ -65,7 +66,7 @@ pub fn start(
             }
         };
         Box::pin(start_with_storage(options, publisher, health, storage)).await
-    })
+    })))
 }
 
 /// The opened storage that openraft needs in order to start.

@@ -5,12 +5,16 @@
 //! changes.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use lictor_base::util::lock::lock;
+use lictor_state::cluster::{RpcError, RpcMethod};
+use tokio::time::Instant;
 
 use crate::raft::config::RaftTiming;
+use crate::raft::network::PeerNetwork;
 use crate::raft::node::RaftNode;
 use crate::raft::node::consensus::Consensus;
 
@@ -61,6 +65,28 @@ impl TimingEstimator {
         shortest.max().copied().unwrap_or_default()
     }
 }
+
+/// Returns the round-trip time to a server whose status report has taken `response_time`.
+///
+/// A report waits behind the requests of clients, and new timeouts cost an election. If the report
+/// was slow, this therefore also times an empty heartbeat, which Raft's threads refuse at once.
+pub(super) async fn measure_round_trip(
+    network: &PeerNetwork,
+    server: (u64, SocketAddr),
+    response_time: Duration,
+) -> Duration {
+    if response_time < SLOW_RESPONSE_MIN {
+        return response_time;
+    }
+    let started = Instant::now();
+    match network.call::<(), ()>(server, (RpcMethod::Heartbeat, response_time), ()).await {
+        Err(RpcError::Refused(_)) => started.elapsed(),
+        _ => response_time,
+    }
+}
+
+/// A shorter round trip hardly affects the timeouts.
+const SLOW_RESPONSE_MIN: Duration = Duration::from_millis(20);
 
 /// The number of round-trip times retained per server.
 const ROUND_TRIP_SAMPLES: usize = 3;

@@ -18,6 +18,7 @@ use lictor_base::supervise::{LogThrottle, TaskSupervisor, in_current_sim_process
 use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcCall, RpcError, RpcFuture, RpcLane, RpcTransport};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 pub(in crate::rpc) use self::dial::configure_socket;
 pub use self::dial::{Dialer, TcpDialer, connect_http};
 use self::queue::{CallQueue, PendingCall};
+use crate::raft_threads::runtime_for_lane;
 use crate::rpc::frame::RpcFrame;
 use crate::rpc::framed::FramedStream;
 use crate::rpc::handshake::RpcHello;
@@ -86,7 +88,7 @@ impl<D: Dialer> RpcClient<D> {
         let shared = Arc::clone(&self.shared);
         let mut tasks = lock(&self.tasks);
         while tasks.try_join_next().is_some() {}
-        tasks.spawn(in_current_sim_process(async move {
+        let connection = in_current_sim_process(async move {
             let mut supervisor = TaskSupervisor::new("RPC client", &CancellationToken::new());
             while supervisor
                 .run_and_back_off_on_panic(shared.maintain_connection(to, lane, &queue))
@@ -94,7 +96,8 @@ impl<D: Dialer> RpcClient<D> {
             {
                 queue.fail_sent_calls("the connection task panicked");
             }
-        }));
+        });
+        tasks.spawn_on(connection, runtime_for_lane(lane).unwrap_or(&Handle::current()));
         pending
     }
 }

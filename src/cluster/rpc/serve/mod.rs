@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::calls::ActiveCalls;
 use self::connection::RpcServerConnection;
+use crate::raft_threads;
 use crate::rpc::DisconnectCallback;
 use crate::rpc::client::configure_socket;
 use crate::rpc::enrolment::{self, EnrolmentHandler, EnrolmentRateLimiter};
@@ -74,6 +75,14 @@ struct RpcListenerContext {
     stop: CancellationToken,
 }
 
+/// The other end of a connection that carries calls.
+struct Caller {
+    peer: SocketAddr,
+    hello: RpcHello,
+    /// Whether its certificate denies it the methods of servers.
+    is_restricted: bool,
+}
+
 /// An accepted connection from which nothing has been read yet.
 pub trait IncomingStream: Send + 'static {
     /// The stream after the optional TLS handshake.
@@ -83,6 +92,9 @@ pub trait IncomingStream: Send + 'static {
     /// on the RPCs that this client may make.
     fn accept_tls(self)
     -> impl Future<Output = io::Result<(Self::Stream, PeerRestriction)>> + Send;
+
+    /// Lets the calling runtime poll the stream's socket, if it has one.
+    fn move_to_current_runtime(_stream: &mut Self::Stream) {}
 }
 
 /// A TCP listener that applies [`configure_socket`] to each accepted connection.
@@ -174,6 +186,10 @@ impl IncomingStream for (TcpConnection, AgentTls) {
     async fn accept_tls(self) -> io::Result<(AgentConnection, PeerRestriction)> {
         self.1.accept_rpc(self.0).await
     }
+
+    fn move_to_current_runtime(stream: &mut AgentConnection) {
+        stream.socket_mut().move_to_current_runtime();
+    }
 }
 
 impl RpcListenerContext {
@@ -194,7 +210,7 @@ impl RpcListenerContext {
     }
 
     /// Performs the optional TLS handshake, then serves the connection.
-    async fn handle_connection(&self, incoming: impl IncomingStream, peer: SocketAddr) {
+    async fn handle_connection<I: IncomingStream>(self: &Arc<Self>, incoming: I, peer: SocketAddr) {
         let opening = timeout(self.options.handshake_timeout, incoming.accept_tls());
         match self.stop.run_until_cancelled(opening).await {
             Some(Ok(Ok((stream, restriction)))) => {
@@ -203,7 +219,7 @@ impl RpcListenerContext {
                     () = restriction.wait_until_distrusted() => {
                         tracing::info!(%peer, "closed an RPC connection whose certificate is no longer trusted");
                     }
-                    () = self.serve_connection(stream, &restriction, peer) => {}
+                    () = self.serve_connection::<I>(stream, &restriction, peer) => {}
                 }
             }
             Some(Ok(Err(error))) if tls::is_tls_error(&error) => {
@@ -216,9 +232,9 @@ impl RpcListenerContext {
     }
 
     /// Performs the RPC handshake, then serves calls or HTTP/2 until the connection closes.
-    async fn serve_connection(
-        &self,
-        mut stream: impl ByteStream + 'static,
+    async fn serve_connection<I: IncomingStream>(
+        self: &Arc<Self>,
+        mut stream: I::Stream,
         restriction: &PeerRestriction,
         peer: SocketAddr,
     ) {
@@ -239,7 +255,7 @@ impl RpcListenerContext {
             }
         };
         let [urgent, log, state, requests] = &self.lane_budgets;
-        let lane = match hello.lane {
+        let budget = match hello.lane {
             RpcLane::Urgent => urgent,
             RpcLane::Log => log,
             RpcLane::State => state,
@@ -253,12 +269,26 @@ impl RpcListenerContext {
             RpcLane::Enrolment => return self.serve_enrolment(stream, peer).await,
         };
         let is_restricted = restriction.refusal_reason(true).is_some();
+        let caller = Caller { peer, hello, is_restricted };
+        if raft_threads::runtime_for_lane(hello.lane).is_none() {
+            return self.serve_calls(stream, caller, budget).await;
+        }
+        let (context, budget) = (Arc::clone(self), Arc::clone(budget));
+        raft_threads::run(Box::pin(async move {
+            I::move_to_current_runtime(&mut stream);
+            context.serve_calls(stream, caller, &budget).await;
+        }))
+        .await;
+    }
+
+    async fn serve_calls(&self, stream: impl ByteStream, caller: Caller, budget: &Arc<Semaphore>) {
+        let Caller { peer, hello, is_restricted } = caller;
         let is_allowed = |method: RpcMethod| {
             method.traffic_class() == hello.lane
                 && (!is_restricted || method.is_callable_by_any_agent())
         };
         let calls = ActiveCalls::new(&*self.handler, hello.client_addr, is_allowed);
-        let mut connection = RpcServerConnection::new(stream, calls, lane);
+        let mut connection = RpcServerConnection::new(stream, calls, budget);
         if let Err(cause) = connection.run(&self.stop).await {
             tracing::debug!(%peer, lane = ?hello.lane, reason = %cause, "an RPC connection ended");
             if let Some(client_addr) = hello.client_addr {
