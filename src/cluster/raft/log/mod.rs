@@ -6,9 +6,9 @@
 //! order. Votes use the same queue and are awaited, so a vote is durable before any entry of its
 //! term.
 //!
-//! A purge only persists the purge position, because openraft's core blocks on the call. The rows
-//! are deleted in small batches when the thread is idle. Their disk space is reclaimed after a few
-//! seconds without writes.
+//! A purge only queues the new position, because openraft's core sends no heartbeats during the call.
+//! Once that position is durable, the rows are deleted in small batches when the thread is idle. Their
+//! disk space is reclaimed after a few seconds without writes.
 //!
 //! Without a data dir (`-dev`), the in-memory tail is the whole log and writes complete
 //! immediately.
@@ -201,16 +201,25 @@ impl LogStore {
         &self,
         job: impl FnOnce(CompletionSender) -> LogJob,
     ) -> io::Result<()> {
+        let Some(completion) = self.submit_job(job)? else { return Ok(()) };
+        completion.await.map_err(|_| log_closed_error())?
+    }
+
+    /// Queues a job for the log thread. Returns `None` if there is no thread.
+    fn submit_job(
+        &self,
+        job: impl FnOnce(CompletionSender) -> LogJob,
+    ) -> io::Result<Option<oneshot::Receiver<io::Result<()>>>> {
         let (done, completion) = oneshot::channel();
         {
             let mut state = self.shared.lock();
             if state.is_in_memory {
-                return Ok(());
+                return Ok(None);
             }
             enqueue(&mut state, job(done))?;
         }
         self.shared.wake_writer();
-        completion.await.map_err(|_| log_closed_error())?
+        Ok(Some(completion))
     }
 
     /// Reads the entries in `range`, up to a total of `bytes_max`. The first entry is returned even
@@ -345,8 +354,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, purged: LogId) -> io::Result<()> {
+        let follows_snapshot = self.last_log_id() < Some(purged);
         self.shared.lock().purge(purged);
-        self.submit_job_and_wait(|done| LogJob::Purge(purged, done)).await
+        let job = |done| LogJob::Purge(purged, done);
+        if follows_snapshot {
+            // A snapshot from the leader moves the end of the log, which this server acknowledges.
+            return self.submit_job_and_wait(job).await;
+        }
+        // If a crash loses the job, the log merely retains more entries.
+        self.submit_job(job).map(drop)
     }
 }
 

@@ -43,7 +43,7 @@ impl SharedLog {
 #[derive(Default)]
 pub(in crate::raft) struct SharedLogState {
     /// Jobs queued for the log thread. The queue is bounded: appends are limited by their total
-    /// size, and the caller of any other job waits for it before queueing the next.
+    /// size, purges by the last snapshot, and the caller of any other job waits for it.
     pub(in crate::raft) jobs: VecDeque<LogJob>,
     /// The jobs that the log thread is currently writing.
     in_flight: Vec<LogJob>,
