@@ -128,7 +128,11 @@ impl PeerNetwork {
         // Only requests forwarded to the leader get a short connect timeout: if the leader is down,
         // they should be retried on its successor.
         let connect_timeout = if is_for_leader { timeout.min(CONNECT_TIMEOUT) } else { timeout };
-        let call = RpcCall { method, body: encode(&envelope), timeout, connect_timeout };
+        let mut call = RpcCall { method, body: encode(&envelope), timeout, connect_timeout };
+        if method == RpcMethod::Append {
+            call.timeout +=
+                APPEND_TIME_PER_BYTE * u32::try_from(call.body.len()).unwrap_or(u32::MAX);
+        }
         // Free the potentially large message now that it is encoded.
         drop(envelope);
         let response = tokio::select! {
@@ -355,6 +359,10 @@ pub(in crate::raft) const SUPERSEDED_REASON: &str = "a recovered cluster has sup
 /// How long a leader waits for the response to appended entries. It allows for a sync on a slow
 /// follower disk, but limits how long a lost response stalls replication.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Extends that timeout for a link of 270 kbit/s, because sending a batch again would only add to the
+/// link's queue. The RPC client detects a dead server without this timeout.
+const APPEND_TIME_PER_BYTE: Duration = Duration::from_micros(30);
 
 /// How long a request forwarded to the leader waits for a connection before it checks for a new
 /// leader. The connection attempt continues in the background, so that a retry can use it.
