@@ -91,6 +91,7 @@
 //! | | `forward` | forwards queries for other domains to recursors and caches the answers |
 //! | [cluster](lictor_cluster) | `outbound` | opens TCP connections to other agents from `bind_addr` |
 //! | | `rpc` | RPC between agents |
+//! | | `raft_threads` | the runtime that isolates Raft from the load of clients |
 //! | | `gossip` | membership and failure detection, with foca |
 //! | | `raft` | replicates and stores commands, with openraft and fjall |
 //! | | `remote` | a client agent's access to the servers, and its catalog cache |

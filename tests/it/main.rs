@@ -58,6 +58,8 @@ mod snapshot;
 
 mod connections;
 
+mod raft_threads;
+
 mod moving;
 mod open_files;
 

@@ -377,6 +377,7 @@ const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
 #[cfg(test)]
 mod tests {
+    use lictor_base::model::limits::RAFT_APPEND_BYTES_MAX;
     use lictor_base::model::number::Revision;
     use lictor_base::model::time::Now;
     use lictor_state::catalog::apply::apply;
@@ -400,6 +401,24 @@ mod tests {
             };
             Box::pin(std::future::ready(Ok(response)))
         }
+    }
+
+    /// A server behind a link of 1 Mbit/s, which reports whether a call arrives in time.
+    struct DistantServer;
+
+    impl RpcTransport for DistantServer {
+        fn call(&self, _: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
+            let is_in_time = Duration::from_micros(8 * call.body.len() as u64) < call.timeout;
+            Box::pin(std::future::ready(Ok(encode(&is_in_time))))
+        }
+    }
+
+    #[tokio::test]
+    async fn largest_batch_crosses_a_slow_link_in_time() {
+        let mut network = PeerNetwork::new(1, Arc::default(), Arc::new(DistantServer));
+        let follower = network.new_client(2, &PeerNode::default()).await;
+        let batch = Bytes::from(vec![0; RAFT_APPEND_BYTES_MAX]);
+        assert_eq!(network.call(follower.target, follower.append_call, batch).await, Ok(true));
     }
 
     #[tokio::test(start_paused = true)]

@@ -44,6 +44,23 @@ async fn assert_fast_write(agent: &SimAgent) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn short_pause_of_the_leaders_disk_causes_no_election() {
+    let servers = SimServers::new(1, 3);
+    servers.enable_early_raft_log_purge();
+    tokio::join!(servers.start(1), servers.start(2), servers.start(3));
+    let leader = servers.wait_for_leader().await;
+    let term = servers.raft_node(leader).cluster_status().term;
+    for number in 0..600 {
+        if number % 31 == 30 {
+            servers.disk(leader).unwrap().hang_for(Duration::from_secs(2));
+        }
+        servers.set_key(leader, &format!("k{number}")).await.unwrap();
+    }
+    assert_eq!(servers.raft_node(leader).cluster_status().term, term);
+}
+
+#[tokio::test(start_paused = true)]
 async fn agents_and_leadership_avoid_a_hung_disk() {
     for is_leader in [false, true] {
         let (servers, leader, agents) = start_cluster().await;
