@@ -1,6 +1,7 @@
 //! Shares a token bucket between tasks.
 
 use std::sync::Mutex;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
@@ -23,6 +24,11 @@ impl Throttle {
     /// See [`TokenBucket::try_take`].
     pub fn try_take(&self) -> bool {
         lock(&self.bucket).try_take(self.started.elapsed())
+    }
+
+    /// See [`TokenBucket::reserve`].
+    pub fn reserve(&self, count: u32, wait_max: Duration) -> Duration {
+        lock(&self.bucket).reserve(count, wait_max, self.started.elapsed())
     }
 
     /// See [`TokenBucket::charge`].

@@ -39,11 +39,28 @@ impl TokenBucket {
         self.full_at = full_at.min(now.saturating_add(self.window.saturating_mul(2)));
         full_at <= now.saturating_add(self.window)
     }
+
+    /// Takes `count` tokens in advance, and returns the time until they exist. If that would exceed
+    /// `wait_max`, the excess is free.
+    pub fn reserve(&mut self, count: u32, wait_max: Duration, now: Duration) -> Duration {
+        let empty = now.saturating_add(self.window);
+        let full_at = self.full_at.max(now).saturating_add(self.interval.saturating_mul(count));
+        self.full_at = full_at.min(empty.saturating_add(wait_max));
+        self.full_at.saturating_sub(empty)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reservations_queue_after_the_burst() {
+        let (mut bucket, limit) =
+            (TokenBucket::new(Duration::from_secs(1), 4), Duration::from_secs(5));
+        let reserve = |second| bucket.reserve(2, limit, Duration::from_secs(second)).as_secs();
+        assert_eq!([0, 0, 0, 0, 0, 0, 4, 20].map(reserve), [0, 0, 2, 4, 5, 5, 3, 0]);
+    }
 
     #[test]
     fn charged_bucket_stays_empty_until_the_overload_ends() {

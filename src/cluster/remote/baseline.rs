@@ -5,13 +5,11 @@
 //! and the agent then uploads it again.
 
 use std::collections::BTreeMap;
-use std::io::Read as _;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use flate2::Compression;
-use flate2::bufread::{DeflateDecoder, DeflateEncoder};
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
 use lictor_base::model::number::Revision;
 use lictor_base::util::lock::lock;
@@ -19,7 +17,7 @@ use lictor_state::catalog::ExcerptKey;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use crate::remote::message::{SubscribeRequest, decode_message, encode_message};
+use crate::remote::message::{SubscribeRequest, decode_message, deflate, encode_message, inflate};
 
 /// Replaces `known` and `wait` in a request. A server before 0.16.0 thus sees an empty request, and
 /// responds at once instead of watching only some of the keys.
@@ -71,10 +69,7 @@ impl Baseline {
         let mut changes = self.list_changes(known);
         self.sent_changes += changes.len();
         if known.len() < self.sent_changes * COMPRESSION_RATIO {
-            let (encoded, mut compressed) = (encode_message(known), Vec::new());
-            // Reading from a slice cannot fail.
-            let _ =
-                DeflateEncoder::new(&*encoded, Compression::fast()).read_to_end(&mut compressed);
+            let compressed = deflate(&encode_message(known), Compression::fast());
             *self = Self { known: known.clone(), compressed: compressed.into(), ..Self::default() };
             changes.clear();
         }
@@ -88,6 +83,7 @@ impl Baseline {
             prefetch: prefetch.clone(),
             at_least,
             level,
+            is_compact: request.is_compact,
             ..SubscribeRequest::default()
         }))
     }
@@ -116,11 +112,7 @@ impl BaselineCache {
         let Some(KeyDelta { baseline, changes, wait }) = request.delta.take() else {
             return Some(request);
         };
-        let (compressed, mut encoded) = (self.find_or_insert(baseline)?, Vec::new());
-        DeflateDecoder::new(&*compressed)
-            .take(RPC_BODY_BYTES_MAX as u64)
-            .read_to_end(&mut encoded)
-            .ok()?;
+        let encoded = inflate(&self.find_or_insert(baseline)?, RPC_BODY_BYTES_MAX)?;
         let mut known =
             BTreeMap::from_iter(decode_message::<Vec<(ExcerptKey, Revision)>>(&encoded).ok()?);
         for (key, revision) in changes {

@@ -22,7 +22,7 @@ use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::apply::OutageBaseline;
-use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
+use lictor_state::catalog::{CommandLevel, ExcerptKey};
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::{ViewReader, view_channel};
 use tokio::sync::{Notify, OnceCell, SetOnce};
@@ -32,8 +32,9 @@ use crate::remote::ServerRoute;
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
-use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message, encode_message};
+use crate::remote::message::{SubscribeRequest, SubscribeResponse, encode_message};
 use crate::remote::outage::OutageTracker;
+use crate::remote::pack::decode_excerpt;
 use crate::remote::prefetch::{PrefetchScope, PrefetchState, Prefetcher};
 use crate::remote::state::{self, CatalogCacheState, RestoredCache};
 
@@ -366,7 +367,12 @@ impl CatalogCache {
             .route
             .retry_with_backoff((FIRST_EXCERPT_TIMEOUT, fail_fast), || async {
                 let known = self.keys_and_revisions_to_request(key);
-                let request = SubscribeRequest { known, at_least, ..SubscribeRequest::default() };
+                let request = SubscribeRequest {
+                    known,
+                    at_least,
+                    is_compact: true,
+                    ..SubscribeRequest::default()
+                };
                 let answer =
                     self.fetch_changes(&request).await.map_err(|error| error.to_string())?;
                 if answer.is_behind {
@@ -494,14 +500,18 @@ impl CatalogCache {
             state.keys_max = EXCERPTS_MAX;
         }
         if let Some(prefetch) = &request.prefetch {
-            let change = state.prefetcher.apply_prefetch_response(prefetch, answer.prefetch);
+            let change = state.prefetcher.apply_prefetch_response(
+                prefetch,
+                answer.prefetch,
+                answer.prefetch_pause,
+            );
             state.queue_prefetch_change_for_file(change, &self.shared);
         }
         let mut last = Some(SubscribeOutcome::Cached);
         // A response has the order of its request.
         let mut requested = request.known.iter();
         for (key, excerpt) in answer.changed {
-            let Ok(excerpt) = decode_message::<Excerpt>(&excerpt) else { return None };
+            let excerpt = decode_excerpt(&excerpt)?;
             let in_flight = requested.find(|(in_flight, _)| *in_flight == key);
             let known = in_flight.map_or(Revision(0), |(_, known)| *known);
             // After a write, the subscription and the writer's own fetch both deliver the change.

@@ -1,9 +1,12 @@
 //! Defines the subscription messages between client agents and servers. They are encoded as
 //! MessagePack with field names, so that newer versions can add fields.
 
+use std::io::Read as _;
 use std::time::Duration;
 
 use bytes::Bytes;
+use flate2::Compression;
+use flate2::bufread::{DeflateDecoder, DeflateEncoder};
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::{CommandLevel, ExcerptKey};
 use lictor_state::cluster::RpcError;
@@ -37,6 +40,9 @@ pub(super) struct SubscribeRequest {
     pub(super) level: Option<CommandLevel>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) delta: Option<KeyDelta>,
+    /// Whether the agent accepts compressed data and an `InstanceDelta`, as it does from 0.18.0 on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_compact: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -62,6 +68,9 @@ pub(super) struct SubscribeResponse {
     /// identifies an older server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchPage>,
+    /// How long the agent must wait before it requests another page.
+    #[serde(default, skip_serializing_if = "Duration::is_zero")]
+    pub(super) prefetch_pause: Duration,
     /// The highest command level that all servers support. Older servers omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) level: Option<CommandLevel>,
@@ -97,6 +106,20 @@ pub fn encode_message<T: Serialize>(message: &T) -> Bytes {
 /// Returns `RpcError::Refused` if the bytes are not a valid `T`.
 pub fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RpcError> {
     rmp_serde::from_slice(bytes).map_err(|error| RpcError::Refused(error.to_string()))
+}
+
+pub(super) fn deflate(bytes: &[u8], level: Compression) -> Vec<u8> {
+    let mut compressed = Vec::new();
+    // Reading from a slice cannot fail.
+    let _ = DeflateEncoder::new(bytes, level).read_to_end(&mut compressed);
+    compressed
+}
+
+/// Decompresses the first `bytes_max` bytes.
+pub(super) fn inflate(compressed: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    DeflateDecoder::new(compressed).take(bytes_max as u64).read_to_end(&mut bytes).ok()?;
+    Some(bytes)
 }
 
 #[cfg(test)]
@@ -140,6 +163,7 @@ mod tests {
                 revision: Revision(10),
                 age: Some(wait),
                 prefetch: None,
+                prefetch_pause: Duration::ZERO,
                 level: None,
             },
             expect![[

@@ -16,6 +16,12 @@ mod message;
 
 mod subscription;
 
+mod encoder;
+
+mod pack;
+
+mod pacing;
+
 mod baseline;
 
 mod excerpts;

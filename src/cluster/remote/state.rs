@@ -89,8 +89,10 @@ impl CatalogCacheState {
         shared: &CatalogCacheInner,
     ) -> Option<SubscribeOutcome> {
         let is_new = self.excerpts.revision(key) == Revision(0);
-        let is_absent =
-            excerpt.nodes.is_empty() && excerpt.unchanged.is_empty() && excerpt.grants.is_none();
+        let is_absent = excerpt.nodes.is_empty()
+            && excerpt.unchanged.is_empty()
+            && excerpt.delta.is_none()
+            && excerpt.grants.is_none();
         if excerpt.is_too_large {
             if !is_new {
                 self.evict(key, shared);
@@ -100,7 +102,7 @@ impl CatalogCacheState {
         if is_new && is_absent && !self.pinned.contains(key) {
             return Some(SubscribeOutcome::Absent);
         }
-        let change = ExcerptChange { key: key.clone(), known, excerpt: Some(excerpt.clone()) };
+        let change = ExcerptChange::new(key.clone(), known, Some(excerpt.clone()));
         let was_replaced = excerpt.follows_restore || self.excerpts.is_entry_outdated(key);
         let mut changes = self.excerpts.apply_update(key, known, excerpt, now)?;
         self.excerpts.update_completeness(key, &self.prefetcher.store);
@@ -148,7 +150,7 @@ impl CatalogCacheState {
                 Excerpt { revision: PROVISIONAL, nodes, ..Excerpt::default() }
             }
             ExcerptKey::Service(name) => {
-                let excerpt = store.decode_service(name)?;
+                let mut excerpt = store.decode_service(name)?;
                 let is_superseded = |it: &NodeExcerpt| {
                     excerpt.revision
                         < self.excerpts.revision(&ExcerptKey::Node(it.node.name.clone()))
@@ -160,15 +162,25 @@ impl CatalogCacheState {
                 {
                     return None;
                 }
-                excerpt
+                // A pack lacks some fields. It must therefore change no cached node, and is replaced
+                // as soon as a server responds.
+                for packed in &mut excerpt.nodes {
+                    if let Some(cached) = view.node(packed.node.name.folded()) {
+                        packed.node = Arc::clone(&cached.node);
+                    }
+                }
+                Excerpt { revision: PROVISIONAL, ..excerpt }
             }
             // DNS clients look up the node names in SRV answers, so nodes must be available during
             // an outage too. The entry built here lists no services, so give it the lowest
             // revision, or it would override the instances of cached services.
             ExcerptKey::Node(name) => {
-                let node = view.node(name.folded()).map(|entry| Arc::clone(&entry.node));
-                let node = node.or_else(|| Some(store.decode_node(name)?.node))?;
-                let nodes = vec![NodeExcerpt { node, services: Vec::new(), checks: Vec::new() }];
+                let (node, mut checks) = match view.node(name.folded()) {
+                    Some(entry) => (Arc::clone(&entry.node), entry.node_checks.to_vec()),
+                    None => store.decode_node(name).map(|it| (it.node, it.checks))?,
+                };
+                checks.retain(|it| it.service.is_none());
+                let nodes = vec![NodeExcerpt { node, services: Vec::new(), checks }];
                 Excerpt { revision: PROVISIONAL, nodes, ..Excerpt::default() }
             }
             ExcerptKey::Token(_) => return None,
@@ -197,7 +209,7 @@ impl CatalogCacheState {
     pub(super) fn evict(&mut self, key: &ExcerptKey, shared: &CatalogCacheInner) {
         let changes = self.excerpts.remove(key);
         self.queue_change_for_cache_file(
-            ExcerptChange { key: key.clone(), known: Revision(0), excerpt: None },
+            ExcerptChange::new(key.clone(), Revision(0), None),
             shared,
         );
         self.publisher.publish_changes(self.excerpts.view(), &changes);
@@ -288,8 +300,8 @@ pub(super) fn restore_cache(
             // was first received from a server.
             prefetched.apply_page_and_verify_checksum(page);
         }
-        for ExcerptChange { key, known, excerpt } in log.changes {
-            match excerpt {
+        for ExcerptChange { key, known, excerpt, delta } in log.changes {
+            match excerpt.or(delta) {
                 Some(excerpt) => drop(excerpts.apply_update(&key, known, excerpt, now)),
                 None => drop(excerpts.remove(&key)),
             }

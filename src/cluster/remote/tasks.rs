@@ -23,6 +23,8 @@ impl CatalogCache {
             tokio::join!(self.run_subscription(), self.run_eviction(), self.run_cache_file_writer())
         };
         stop.run_until_cancelled(work).await;
+        // After a rollback, an older version could not apply the deltas in the log.
+        lock(&self.shared.state).unwritten.needs_rewrite = true;
         if let Err(reason) = self.write_cache_file().await {
             tracing::warn!(reason, "cannot save the catalog cache on shutdown");
         }
@@ -151,11 +153,18 @@ impl CatalogCache {
         let may_block = state.contact.is_connected() && !self.is_awaiting_first_refresh();
         let wait = if may_block { SUBSCRIPTION_WAIT_MAX } else { Duration::ZERO };
         let (prefetch, wait_max) = state.prefetcher.next_request();
-        let at_least = prefetch
-            .as_ref()
-            .map_or(Revision(0), |_| state.prefetcher.store.required_server_revision());
+        // An entry that was filled from the prefetch has no revision, but must not get older data.
+        let at_least = state.prefetcher.store.required_server_revision();
         let level = Some(state.command_level);
-        SubscribeRequest { known, at_least, wait: wait.min(wait_max), prefetch, level, delta: None }
+        SubscribeRequest {
+            known,
+            at_least,
+            wait: wait.min(wait_max),
+            prefetch,
+            level,
+            delta: None,
+            is_compact: true,
+        }
     }
 
     fn restart_prefetch(&self) {

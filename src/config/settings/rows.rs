@@ -240,7 +240,7 @@ settings! {
         "dns_config.browsing_meta": Texts, "none", Reload;
         /// a client agent [prefetches](dns-names.md#client-agents) all services if there are at
         /// most this many instances; 0 disables prefetching
-        "dns_config.prefetch_limit": Integer, "10000", Reload;
+        "dns_config.prefetch_limit": Integer, "100000", Reload;
         /// networks allowed to query DNS
         "dns_config.allow_clients": Texts, "all", Reload;
         /// networks not allowed to query DNS; the longest matching prefix wins

@@ -14,6 +14,7 @@ use lictor_base::model::node::Node;
 use lictor_base::model::number::{Priority, Revision};
 use lictor_base::model::service::Service;
 
+use crate::catalog::delta::ChangeLog;
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
 
 impl Catalog {
@@ -80,15 +81,20 @@ impl Catalog {
         let prioritized_instances = usize::from(service.priority != Priority::default());
         if let Some(service_entry) = self.services.get_mut(&name) {
             let service_entry = Arc::make_mut(service_entry);
-            service_entry.instances.insert(key, instance);
+            service_entry.instances.insert(key.clone(), instance);
             service_entry.prioritized_instances += prioritized_instances;
             // The service name takes the letter case of the most recently registered instance.
             service_entry.name = name;
-            service_entry.revision = service_entry.revision.max(revision);
+            service_entry.record_change(key, revision);
         } else {
             let instances = OrdMap::unit(key, instance);
-            let service_entry =
-                ServiceEntry { name: name.clone(), instances, prioritized_instances, revision };
+            let service_entry = ServiceEntry {
+                name: name.clone(),
+                instances,
+                prioritized_instances,
+                revision,
+                changes: ChangeLog::default(),
+            };
             self.services.insert(name, Arc::new(service_entry));
         }
     }
@@ -190,10 +196,11 @@ impl Catalog {
         };
         let Some(service_entry) = self.services.get_mut(&service.name) else { return };
         let service_entry = Arc::make_mut(service_entry);
-        service_entry.revision = service_entry.revision.max(revision);
-        if let Some(instance) = service_entry.instances.get_mut(&(node.clone(), id.clone())) {
+        let key = (node.clone(), id.clone());
+        if let Some(instance) = service_entry.instances.get_mut(&key) {
             change(Arc::make_mut(instance));
         }
+        service_entry.record_change(key, revision);
     }
 
     /// Removes an instance from the service and address indexes.
@@ -213,9 +220,10 @@ impl Catalog {
         }
         let Some(service_entry) = self.services.get_mut(&service.name) else { return };
         let service_entry = Arc::make_mut(service_entry);
-        service_entry.instances.remove(&(node.clone(), id.clone()));
+        let key = (node.clone(), id.clone());
+        service_entry.instances.remove(&key);
         service_entry.prioritized_instances -= usize::from(service.priority != Priority::default());
-        service_entry.revision = service_entry.revision.max(revision);
+        service_entry.record_change(key, revision);
         if service_entry.instances.is_empty() {
             self.services.remove(&service.name);
         }

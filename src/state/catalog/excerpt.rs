@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use lictor_base::model::check::Check;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::node::Node;
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::TokenGrants;
 use crate::acl::stored::SecretHash;
-use crate::catalog::state::{Catalog, NodeEntry, ServiceEntry};
+use crate::catalog::delta::InstanceDelta;
+use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
 
 /// Identifies a service, node or token that a client agent caches. This type is part of the RPC
 /// protocol: variants may be added, but an older server rejects a request that uses them.
@@ -42,6 +44,12 @@ pub struct Excerpt {
     /// client agent's cached data for them is current.
     #[serde(default)]
     pub unchanged: Vec<NodeName>,
+    /// The compressed `nodes` of a large service, which may be older than `revision`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub packed: Option<Bytes>,
+    /// Updates `packed`, or else the agent's copy. `nodes` and `unchanged` are then empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delta: Option<InstanceDelta>,
     /// If a token was requested, its grants. `None` if no token has the secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grants: Option<Arc<TokenGrants>>,
@@ -136,21 +144,28 @@ impl ServiceEntry {
         is_wanted: impl Fn(&NodeName) -> bool,
     ) -> impl Iterator<Item = NodeExcerpt> {
         let wanted = self.instances.iter().filter(move |((name, _), _)| is_wanted(name));
-        let mut instances = wanted.map(|(_, instance)| instance).peekable();
-        std::iter::from_fn(move || {
-            let first = *instances.peek()?;
-            let mut excerpt = NodeExcerpt {
-                node: Arc::clone(&first.node),
-                services: Vec::new(),
-                checks: first.node_checks.iter().map(strip_check_details).collect(),
-            };
-            while let Some(next) = instances.next_if(|next| next.node.name == first.node.name) {
-                excerpt.services.push(Arc::clone(&next.service));
-                excerpt.checks.extend(next.service_checks.iter().map(strip_check_details));
-            }
-            Some(excerpt)
-        })
+        group_by_node(wanted.map(|(_, instance)| instance))
     }
+}
+
+/// `instances` must be ordered by node.
+pub(in crate::catalog) fn group_by_node<'a>(
+    instances: impl Iterator<Item = &'a Arc<Instance>>,
+) -> impl Iterator<Item = NodeExcerpt> {
+    let mut instances = instances.peekable();
+    std::iter::from_fn(move || {
+        let first = *instances.peek()?;
+        let mut excerpt = NodeExcerpt {
+            node: Arc::clone(&first.node),
+            services: Vec::new(),
+            checks: first.node_checks.iter().map(strip_check_details).collect(),
+        };
+        while let Some(next) = instances.next_if(|next| next.node.name == first.node.name) {
+            excerpt.services.push(Arc::clone(&next.service));
+            excerpt.checks.extend(next.service_checks.iter().map(strip_check_details));
+        }
+        Some(excerpt)
+    })
 }
 
 fn node_with_services_and_checks(entry: &Arc<NodeEntry>) -> NodeExcerpt {

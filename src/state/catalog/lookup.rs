@@ -12,9 +12,16 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::session::{Session, SessionId};
 
 use crate::catalog::reply::Topic;
-use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry, StagedRestore};
+use crate::catalog::state::{Catalog, Instance, NodeEntry, NodeTable, ServiceEntry, StagedRestore};
 
 impl Catalog {
+    /// Returns the table of nodes, which can be compared with a later version without keeping the
+    /// rest of the catalog in memory.
+    #[must_use]
+    pub fn node_table(&self) -> &NodeTable {
+        &self.nodes
+    }
+
     #[must_use]
     pub fn node(&self, folded_name: &str) -> Option<&Arc<NodeEntry>> {
         self.nodes.get(folded_name)

@@ -46,6 +46,8 @@ pub mod view;
 
 pub mod excerpt;
 
+pub mod delta;
+
 pub mod coordinates;
 
 pub mod prepared;

@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::acl::AclTables;
 use crate::catalog::backup::BackupDecoder;
 use crate::catalog::coordinates::NodeCoordinates;
+use crate::catalog::delta::ChangeLog;
 use crate::catalog::failover::FailoverRecords;
 use crate::catalog::pki::Pki;
 use crate::catalog::prepared::CompiledQuery;
@@ -35,7 +36,7 @@ use crate::catalog::zones::DynamicZone;
 #[derive(Clone, Debug, Default)]
 pub struct Catalog {
     /// Nodes by name, with their services and checks.
-    pub(in crate::catalog) nodes: OrdMap<NodeName, Arc<NodeEntry>>,
+    pub(in crate::catalog) nodes: NodeTable,
     /// Maps node UUIDs to node names.
     pub(in crate::catalog) node_ids: OrdMap<String, NodeName>,
     /// Service instances, grouped by service name.
@@ -90,6 +91,8 @@ pub struct Catalog {
     pub(in crate::catalog) update_receipts: OrdMap<UpdateReceipt, UpdateOutcome>,
     pub(in crate::catalog) tables: TableRevisions,
 }
+
+pub type NodeTable = OrdMap<NodeName, Arc<NodeEntry>>;
 
 /// The revision at which each table last changed, and other catalog-wide metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -207,6 +210,7 @@ pub struct ServiceEntry {
     /// The number of instances whose priority is not the default. If it is 0, a DNS answer for a
     /// large service need not visit every instance.
     pub prioritized_instances: usize,
+    pub(in crate::catalog) changes: ChangeLog,
 }
 
 /// A service instance, joined with its node and checks so that readers need no further lookups.

@@ -14,7 +14,10 @@ pub const ALIASED_NODES_MAX: usize = 512;
 
 /// Maximum number of instances that a service may have for a client agent to cache it. Every query
 /// for a larger service is sent to a server.
-pub const EXCERPT_INSTANCES_MAX: usize = 4_096;
+pub const EXCERPT_INSTANCES_MAX: usize = 16_384;
+
+/// Maximum encoded size of a cached service before its compression.
+pub const EXCERPT_INFLATED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// Maximum encoded size of the services and nodes in one cache update from a server to a client
 /// agent; the rest follows in the next update. A single service or node that exceeds this size
@@ -51,9 +54,9 @@ pub const EXCERPT_LOG_COMPACT_BYTES_MIN: u64 = 256 * 1024;
 /// reachable.
 pub const SERVER_ANSWER_CACHE_BYTES_MAX: usize = 1024 * 1024;
 
-/// Default of `dns_config.prefetch_limit`: a client agent caches all services in advance if the
-/// catalog has at most this many instances.
-pub const PREFETCH_INSTANCES_DEFAULT: u32 = 10_000;
+/// Default of `dns_config.prefetch_limit`: the number of instances that a client agent caches in
+/// advance.
+pub const PREFETCH_INSTANCES_DEFAULT: u32 = 100_000;
 
 /// Maximum encoded size of the services that a client agent caches in advance, before any query for
 /// them. They share a file of at most `EXCERPT_FILE_BYTES_MAX` with the services and nodes that are

@@ -14,6 +14,7 @@ use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_state::acl::TokenGrants;
 use lictor_state::catalog::apply::InstanceChange;
+use lictor_state::catalog::delta::InstanceDelta;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Changes;
 use lictor_state::catalog::view::{AccessFlag, ExcerptSet};
@@ -50,7 +51,30 @@ struct CachedExcerpt {
     accessed_at: Now,
 }
 
+/// The nodes that an update has changed, before and after it.
+type ChangedNodes = [BTreeMap<NodeName, NodeExcerpt>; 2];
+
 impl CachedExcerpt {
+    fn apply_delta(&mut self, delta: InstanceDelta) -> ChangedNodes {
+        let (expected, [mut before, mut after]) = (delta.instance_count, ChangedNodes::default());
+        for (name, old) in delta.apply(&mut self.nodes) {
+            after.extend(self.nodes.get(&name).map(|new| (name.clone(), new.clone())));
+            before.extend(old.map(|old| (name, old)));
+        }
+        self.is_outdated =
+            self.nodes.values().map(|it| it.services.len()).sum::<usize>() != expected;
+        [before, after]
+    }
+
+    fn replace_nodes(&mut self, changed: Vec<NodeExcerpt>, unchanged: &[NodeName]) -> ChangedNodes {
+        let mut before = std::mem::take(&mut self.nodes);
+        self.nodes.extend(unchanged.iter().filter_map(|name| before.remove_entry(name)));
+        let after: BTreeMap<_, _> =
+            changed.into_iter().map(|it| (it.node.name.clone(), it)).collect();
+        self.nodes.extend(after.clone());
+        [before, after]
+    }
+
     fn base_revision(&self) -> Revision {
         if self.is_outdated { Revision(0) } else { self.revision }
     }
@@ -90,15 +114,14 @@ impl ExcerptStore {
                 accessed_at: now,
             }
         });
-        let mut before = std::mem::take(&mut cached.nodes);
+        self.newest = self.newest.max(excerpt.revision);
         cached.revision = excerpt.revision;
         cached.is_outdated = false;
         cached.grants = excerpt.grants;
-        cached.nodes.extend(excerpt.unchanged.iter().filter_map(|name| before.remove_entry(name)));
-        let after: BTreeMap<_, _> =
-            excerpt.nodes.into_iter().map(|it| (it.node.name.clone(), it)).collect();
-        cached.nodes.extend(after.clone());
-        self.newest = self.newest.max(excerpt.revision);
+        let [before, after] = match excerpt.delta {
+            Some(delta) => cached.apply_delta(delta),
+            None => cached.replace_nodes(excerpt.nodes, &excerpt.unchanged),
+        };
         Some(self.replace_nodes(key, [&before, &after], excerpt.revision))
     }
 

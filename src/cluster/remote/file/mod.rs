@@ -44,7 +44,8 @@ pub(super) struct CacheSnapshot {
     /// gossip pool.
     #[serde(default)]
     pub(super) servers: Vec<SocketAddr>,
-    #[serde(default)]
+    /// Versions up to 0.17.0 use the alias. They would misread packed services, so they must find none.
+    #[serde(default, rename = "packs", alias = "prefetched")]
     pub(super) prefetched: PrefetchStore,
     /// The cluster that the cached data comes from.
     #[serde(default)]
@@ -71,7 +72,7 @@ pub(super) struct CacheLogEntry {
     pub(super) servers: Vec<SocketAddr>,
     /// Changes to the services that the agent downloads in advance for server outages, oldest
     /// first.
-    #[serde(default)]
+    #[serde(default, rename = "packs", alias = "pages")]
     pub(super) pages: Vec<PrefetchPage>,
     /// The level of the agent that wrote this entry. After a rollback, it is lower than the level
     /// of the snapshot.
@@ -89,6 +90,17 @@ pub(super) struct ExcerptChange {
     /// The server's data for `key`, or `None` if the key was evicted from the cache.
     #[serde(default)]
     pub(super) excerpt: Option<Excerpt>,
+    /// Replaces an `excerpt` that has an `InstanceDelta`. Versions up to 0.17.0 thus evict the service,
+    /// instead of taking it for empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) delta: Option<Excerpt>,
+}
+
+impl ExcerptChange {
+    pub(super) fn new(key: ExcerptKey, known: Revision, mut excerpt: Option<Excerpt>) -> Self {
+        let delta = excerpt.take_if(|it| it.delta.is_some());
+        Self { key, known, excerpt, delta }
+    }
 }
 
 #[derive(Debug)]

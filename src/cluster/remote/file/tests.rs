@@ -6,7 +6,7 @@ use super::*;
 fn excerpt_change(name: &str, revision: u64) -> ExcerptChange {
     let excerpt = Excerpt { revision: Revision(revision), ..Excerpt::default() };
     let key = ExcerptKey::Service(ServiceName::new(name).unwrap());
-    ExcerptChange { key, known: Revision(0), excerpt: Some(excerpt) }
+    ExcerptChange::new(key, Revision(0), Some(excerpt))
 }
 
 fn log_entry(revision: u64) -> CacheLogEntry {

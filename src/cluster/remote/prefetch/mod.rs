@@ -3,7 +3,7 @@
 //!
 //! The copy is transferred in the same RPC call as the subscribed services, and stored in the same
 //! file. It is rarely read, so it differs from them in two ways:
-//! - It stays serialized. A service is deserialized and subscribed to only when a query needs it
+//! - It stays compressed. A service is unpacked and subscribed to only when a query needs it
 //!   and no server responds.
 //! - Its updates are throttled by the size of the gossip pool, so that one change does not trigger
 //!   a call from every agent at once.
@@ -14,6 +14,10 @@
 
 mod page;
 
+mod builder;
+
+mod service;
+
 mod store;
 
 use std::time::Duration;
@@ -23,9 +27,8 @@ use lictor_base::model::number::Revision;
 use lictor_state::acl::CatalogRules;
 use tokio::time::Instant;
 
-pub(super) use self::page::{
-    PrefetchPage, PrefetchRequest, build_changed_services_page, last_change_revision,
-};
+pub(super) use self::builder::PageBuilder;
+pub(super) use self::page::{PrefetchPage, PrefetchRequest, last_change_revision};
 pub(super) use self::store::PrefetchStore;
 
 /// Determines which services a client agent prefetches.
@@ -33,8 +36,8 @@ pub(super) use self::store::PrefetchStore;
 pub struct PrefetchScope {
     /// The ACL rules of the agent's DNS token.
     pub rules: CatalogRules,
-    /// Limit on the service instances that the DNS token can read. If the catalog has more, nothing
-    /// is prefetched. Zero disables prefetching.
+    /// Limit on the service instances that the DNS token can read. If the catalog has more, its
+    /// largest services are omitted. Zero disables prefetching.
     pub instances_max: u32,
     /// The number of agents in the gossip pool. The delay between prefetch requests grows with it,
     /// which limits the total load on the servers.
@@ -82,7 +85,7 @@ impl PrefetchState {
             Self::Unsupported => "the server's version does not support it",
         };
         Some(format!(
-            "Services are not prefetched, because {reason}. During an outage, only those that were queried before resolve."
+            "Services are not prefetched, because {reason}. During an outage, the missing ones resolve only if they were queried before."
         ))
     }
 }
@@ -162,19 +165,21 @@ impl Prefetcher {
             instances_max: scope.instances_max,
             known: self.store.known,
             after: self.store.next_page_cursor().cloned(),
+            cutoff: self.store.cutoff.clone(),
         };
         // Ask the server to long-poll only once all services have been prefetched. Until then the
         // agent needs an immediate response, which is also how it detects an older server that
         // ignores prefetch requests.
-        let is_current = self.state == PrefetchState::Complete && request.after.is_none();
+        let is_current = self.state == self.state_after_pass() && request.after.is_none();
         (Some(request), if is_current { Duration::MAX } else { Duration::ZERO })
     }
 
-    /// Applies the server's response to `request`.
+    /// Applies the server's response to `request`. The server asks for a `pause` while it is busy.
     pub(super) fn apply_prefetch_response(
         &mut self,
         request: &PrefetchRequest,
         page: Option<PrefetchPage>,
+        pause: Duration,
     ) -> PrefetchChange {
         let Some(scope) = &self.scope else { return PrefetchChange::None };
         if scope.rules != request.rules || scope.instances_max != request.instances_max {
@@ -188,6 +193,7 @@ impl Prefetcher {
         if page.is_over_limit {
             return self.pause_and_clear_prefetched_data(PrefetchState::TooManyInstances, retry);
         }
+        self.due = Instant::now() + pause;
         let has_changes = self.store.is_changed_by(&page);
         let is_incremental = self.store.known != Revision(0);
         self.pass_bytes += if is_incremental { page.size_bytes() } else { 0 };
@@ -202,10 +208,10 @@ impl Prefetcher {
             );
         }
         if page.next.is_none() {
-            self.state = PrefetchState::Complete;
+            self.enter_state(self.state_after_pass());
             let bytes = std::mem::take(&mut self.pass_bytes);
             if has_changes {
-                self.due = Instant::now() + delay_before_next_update(agent_count, bytes);
+                self.due = Instant::now() + pause.max(delay_before_next_update(agent_count, bytes));
             }
         }
         if has_changes { PrefetchChange::Page(page) } else { PrefetchChange::None }
@@ -222,6 +228,20 @@ impl Prefetcher {
         PrefetchChange::Reset
     }
 
+    fn state_after_pass(&self) -> PrefetchState {
+        self.store
+            .cutoff
+            .as_ref()
+            .map_or(PrefetchState::Complete, |_| PrefetchState::TooManyInstances)
+    }
+
+    fn enter_state(&mut self, state: PrefetchState) {
+        let is_new = std::mem::replace(&mut self.state, state) != state;
+        if is_new && let Some(notice) = state.warning_message() {
+            tracing::warn!("{notice}");
+        }
+    }
+
     /// Enters `state`, pauses prefetching for the duration `retry`, and drops the prefetched
     /// services so that they cannot silently become stale.
     fn pause_and_clear_prefetched_data(
@@ -229,10 +249,7 @@ impl Prefetcher {
         state: PrefetchState,
         retry: Duration,
     ) -> PrefetchChange {
-        let is_new = std::mem::replace(&mut self.state, state) != state;
-        if is_new && let Some(notice) = state.warning_message() {
-            tracing::warn!("{notice}");
-        }
+        self.enter_state(state);
         (self.due, self.pass_bytes) = (Instant::now() + retry, 0);
         if self.store.clear() { PrefetchChange::Reset } else { PrefetchChange::None }
     }
@@ -255,8 +272,7 @@ const DELAY_PER_CALL: Duration = Duration::from_millis(2);
 /// MiB per second.
 const DELAY_PER_BYTE: Duration = Duration::from_nanos(30);
 
-/// Minimum delay before prefetching is tried again after the catalog had too many instances or the
-/// server did not support prefetching.
+/// Minimum delay before prefetching is tried again after an older server has refused it.
 const RETRY_MIN: Duration = Duration::from_secs(5);
 
 /// The retry interval of suspended prefetching grows by this much per agent, which limits all

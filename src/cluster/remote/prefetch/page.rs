@@ -1,16 +1,12 @@
-//! Implements the server side of prefetching, by which a client agent copies all services for use
-//! during a server outage. The changed services are sent in size-limited responses, called pages.
+//! Defines the messages of prefetching. The changed services are sent in size-limited responses,
+//! called pages.
 
 use bytes::Bytes;
-use lictor_base::model::limits::{PREFETCH_PAGE_BYTES, RPC_BODY_BYTES_MAX};
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_state::acl::CatalogRules;
 use lictor_state::catalog::View;
-use lictor_state::catalog::state::ServiceEntry;
 use serde::{Deserialize, Serialize};
-
-use crate::remote::message::encode_message;
 
 /// A request for the next page of changed services.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -22,7 +18,14 @@ pub(in crate::remote) struct PrefetchRequest {
     /// The position after which the page starts: `next` of the previous page, or `None` for the
     /// first page.
     pub(in crate::remote) after: Option<PrefetchCursor>,
+    /// The services that the agent lacks at the revision `known`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::remote) cutoff: Option<Cutoff>,
 }
+
+/// The size and the name of the first service that exceeds `instances_max`, if the services are
+/// ordered by both. It and all later ones are omitted, which retains as many names as possible.
+pub(super) type Cutoff = (usize, ServiceName);
 
 /// A pagination cursor: the last service and node that a page contains.
 pub(super) type PrefetchCursor = (ServiceName, NodeName);
@@ -33,9 +36,10 @@ pub(super) type PrefetchCursor = (ServiceName, NodeName);
 pub(in crate::remote) struct PrefetchPage {
     /// The [`last_change_revision`] of the server's catalog.
     pub(super) revision: Revision,
-    /// Whether the catalog has more visible service instances than the request's `instances_max`.
-    /// The response then contains no services.
+    /// Replaces `cutoff` if either side runs 0.17.0 or older. The page then contains no services.
     pub(super) is_over_limit: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) cutoff: Option<Cutoff>,
     pub(super) services: Vec<ServiceDelta>,
     /// The cursor for the next page, or `None` on the last page.
     pub(super) next: Option<PrefetchCursor>,
@@ -48,11 +52,18 @@ pub(in crate::remote) struct PrefetchPage {
     pub(super) checksum: u64,
 }
 
-/// The changes to one service. A large service is split across several pages.
+/// The changes to one service, either as `packed` and `patch`, or as `changed` and `all`. The latter
+/// serve versions up to 0.17.0, and a service that must be split across pages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ServiceDelta {
     pub(super) name: ServiceName,
     pub(super) revision: Revision,
+    /// The pack of the whole service, which may be older than `revision`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) packed: Option<Bytes>,
+    /// A serialized `InstanceDelta` that updates `packed`, or else the agent's copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) patch: Option<Bytes>,
     /// A serialized `NodeExcerpt` for each node that changed.
     pub(super) changed: Vec<(NodeName, Bytes)>,
     /// The names of all nodes that run the service, so that the agent can drop the others. If the
@@ -69,9 +80,14 @@ impl PrefetchPage {
 }
 
 impl ServiceDelta {
-    fn size_bytes(&self) -> usize {
+    pub(super) fn new(name: ServiceName, revision: Revision) -> Self {
+        Self { name, revision, packed: None, patch: None, changed: Vec::new(), all: None }
+    }
+
+    pub(super) fn size_bytes(&self) -> usize {
         let names = self.all.iter().flatten().map(|name| name.as_str().len());
-        names.chain(self.changed.iter().map(|(_, row)| row.len())).sum()
+        let rows = self.changed.iter().map(|(_, row)| row).chain(&self.packed).chain(&self.patch);
+        names.chain(rows.map(Bytes::len)).sum()
     }
 }
 
@@ -87,71 +103,3 @@ pub(in crate::remote) fn last_change_revision(view: &View) -> Revision {
 pub(super) fn hash_service_revisions(revisions: impl Iterator<Item = Revision>) -> u64 {
     revisions.fold(0, |sum, revision| sum.rotate_left(7) ^ revision.0)
 }
-
-pub(in crate::remote) fn build_changed_services_page(
-    view: &View,
-    request: &PrefetchRequest,
-) -> PrefetchPage {
-    let mut page = PrefetchPage { revision: last_change_revision(view), ..PrefetchPage::default() };
-    let Some(visible) = readable_services_within_limit(view, request) else {
-        return PrefetchPage { is_over_limit: true, ..page };
-    };
-    let revision_of =
-        |service: &ServiceEntry| service.revision.max(view.table_revisions().restored);
-    page.checksum = hash_service_revisions(visible.iter().map(|service| revision_of(service)));
-    let (known, after) = (request.known, request.after.as_ref());
-    let mut bytes = 0;
-    for service in visible.iter().filter(|service| known < revision_of(service)) {
-        let sent_until = match after {
-            Some((name, _)) if service.name < *name => continue,
-            Some((name, node)) if service.name == *name => Some(node),
-            _ => None,
-        };
-        let is_wanted =
-            |node: &NodeName| sent_until < Some(node) && view.has_node_changed_since(node, known);
-        let (name, revision) = (service.name.clone(), revision_of(service));
-        let mut change = ServiceDelta { name, revision, changed: Vec::new(), all: None };
-        for excerpt in service.instances_by_node(is_wanted) {
-            let (node, row) = (excerpt.node.name.clone(), encode_message(&excerpt));
-            // Skip a node whose serialized instances are too large for any message. The service's
-            // other nodes are still useful.
-            if ROW_BYTES_MAX < row.len() {
-                continue;
-            }
-            bytes += row.len();
-            change.changed.push((node.clone(), row));
-            if PREFETCH_PAGE_BYTES <= bytes {
-                page.next = Some((service.name.clone(), node));
-                page.services.push(change);
-                return page;
-            }
-        }
-        change.all = Some(service.node_names().cloned().collect());
-        page.services.push(change);
-    }
-    let tables = view.table_revisions();
-    if known == Revision(0) || known < tables.service_extinction.max(tables.restored) {
-        page.all = Some(visible.iter().map(|service| service.name.clone()).collect());
-    }
-    page
-}
-
-/// Returns the services that the request's rules can read, or `None` if their instances exceed
-/// `instances_max`.
-fn readable_services_within_limit<'v>(
-    view: &'v View,
-    request: &PrefetchRequest,
-) -> Option<Vec<&'v ServiceEntry>> {
-    let acl = request.rules.to_authorizer();
-    let mut instances_left = usize::try_from(request.instances_max).unwrap_or(usize::MAX);
-    let visible = view.services().filter(|service| acl.can_read_service(&service.name));
-    let within_limit = visible.map(|service| {
-        instances_left = instances_left.checked_sub(service.instances.len())?;
-        Some(&**service)
-    });
-    within_limit.collect()
-}
-
-/// Maximum serialized size of one service's instances on one node. The rest of an RPC message is
-/// reserved for the data already in the page and for the lists of service and node names.
-const ROW_BYTES_MAX: usize = RPC_BODY_BYTES_MAX / 4 * 3;

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_state::acl::CatalogRules;
@@ -12,10 +11,8 @@ use lictor_state::catalog::Excerpt;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use serde::{Deserialize, Serialize};
 
-use crate::remote::message::decode_message;
-use crate::remote::prefetch::page::{
-    PrefetchCursor, PrefetchPage, ServiceDelta, hash_service_revisions,
-};
+use crate::remote::prefetch::page::{Cutoff, PrefetchCursor, PrefetchPage, hash_service_revisions};
+use crate::remote::prefetch::service::PrefetchedService;
 
 /// All prefetched services. This struct is also their format in the cache file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,16 +26,11 @@ pub(in crate::remote) struct PrefetchStore {
     /// Set while an update that spans several responses is in progress: the catalog revision of its
     /// first response, and the cursor at which the next response must start.
     pass: Option<(Revision, PrefetchCursor)>,
+    /// The services that were omitted at the revision `known`.
+    pub(super) cutoff: Option<Cutoff>,
+    /// The lowest cutoff among the responses of the update in progress.
+    pass_cutoff: Option<Cutoff>,
     services: BTreeMap<ServiceName, PrefetchedService>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct PrefetchedService {
-    revision: Revision,
-    /// The service's instances and checks on each node, as a serialized `NodeExcerpt`, sorted by
-    /// node name. A `Vec` is used because a map's overhead would exceed the size of a service with
-    /// one instance.
-    nodes: Vec<(NodeName, Bytes)>,
 }
 
 impl PrefetchStore {
@@ -54,7 +46,7 @@ impl PrefetchStore {
     }
 
     pub(in crate::remote) fn reset_fetch_progress(&mut self) {
-        (self.known, self.pass) = (Revision(0), None);
+        (self.known, self.pass, self.cutoff, self.pass_cutoff) = (Revision(0), None, None, None);
     }
 
     /// Removes all services. Returns whether there was anything to remove.
@@ -76,11 +68,11 @@ impl PrefetchStore {
     }
 
     pub(super) fn size_bytes(&self) -> usize {
-        self.services.values().flat_map(|service| &service.nodes).map(|(_, row)| row.len()).sum()
+        self.services.values().map(PrefetchedService::size_bytes).sum()
     }
 
     pub(super) fn is_changed_by(&self, page: &PrefetchPage) -> bool {
-        page.revision != self.known || self.pass.is_some()
+        page.revision != self.known || self.pass.is_some() || page.cutoff != self.cutoff
     }
 
     /// Applies one server response with changed services. Returns `false` if the stored services
@@ -91,15 +83,18 @@ impl PrefetchStore {
         let pass_revision =
             self.pass.take().map_or(page.revision, |(pass_revision, _)| pass_revision);
         for change in page.services {
-            self.services.entry(change.name.clone()).or_default().apply(change);
+            if self.services.entry(change.name.clone()).or_default().apply(change).is_none() {
+                return false;
+            }
         }
         if let Some(all) = page.all {
             let all: BTreeSet<ServiceName> = all.into_iter().collect();
             self.services.retain(|name, _| all.contains(name));
         }
+        self.pass_cutoff = self.pass_cutoff.take().into_iter().chain(page.cutoff).min();
         match page.next {
             Some(cursor) => self.pass = Some((pass_revision, cursor)),
-            None => self.known = pass_revision,
+            None => (self.known, self.cutoff) = (pass_revision, self.pass_cutoff.take()),
         }
         !is_only_page
             || hash_service_revisions(self.services.values().map(|it| it.revision)) == page.checksum
@@ -107,7 +102,7 @@ impl PrefetchStore {
 
     /// Returns whether all services have been fetched, and `name` was not among them.
     pub(in crate::remote) fn is_known_absent(&self, name: &ServiceName) -> bool {
-        self.known != Revision(0) && !self.services.contains_key(name)
+        self.known != Revision(0) && self.cutoff.is_none() && !self.services.contains_key(name)
     }
 
     /// Returns a revision up to which the stored data of a service includes every change, or `None`
@@ -119,31 +114,17 @@ impl PrefetchStore {
     /// Deserializes a prefetched service into an `Excerpt`, so that it can be cached as if a server
     /// had just sent it.
     pub(in crate::remote) fn decode_service(&self, name: &ServiceName) -> Option<Excerpt> {
-        let rows = self.services.get(name)?.nodes.iter();
-        let nodes = rows.map(|(_, row)| decode_message(row).ok()).collect::<Option<Vec<_>>>()?;
+        let nodes: Vec<_> = self.services.get(name)?.decode()?.into_values().collect();
         let revision = self.service_revision(name)?;
         (!nodes.is_empty()).then(|| Excerpt { revision, nodes, ..Excerpt::default() })
     }
 
     /// Looks up a node among the prefetched services. The result contains only the instances of the
-    /// first service found on that node.
+    /// smallest service on that node.
     pub(in crate::remote) fn decode_node(&self, name: &NodeName) -> Option<NodeExcerpt> {
-        self.services.values().find_map(|service| {
-            let index = service.nodes.binary_search_by(|(node, _)| node.cmp(name)).ok()?;
-            decode_message(&service.nodes.get(index)?.1).ok()
-        })
-    }
-}
-
-impl PrefetchedService {
-    fn apply(&mut self, change: ServiceDelta) {
-        let mut nodes: BTreeMap<NodeName, Bytes> = self.nodes.drain(..).collect();
-        nodes.extend(change.changed);
-        self.revision = change.revision;
-        self.nodes = match change.all {
-            Some(all) => all.iter().filter_map(|name| nodes.remove_entry(name)).collect(),
-            None => nodes.into_iter().collect(),
-        };
-        self.nodes.shrink_to_fit();
+        let mut services: Vec<_> =
+            self.services.values().filter(|it| it.may_have_node(name)).collect();
+        services.sort_by_cached_key(|it| it.size_bytes());
+        services.into_iter().find_map(|it| it.decode()?.remove(name))
     }
 }

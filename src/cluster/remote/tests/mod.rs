@@ -4,6 +4,8 @@ mod stale_servers;
 
 mod prefetch;
 
+mod large_services;
+
 mod upgrade;
 
 mod pinned;
@@ -56,6 +58,8 @@ struct FakeCluster {
     write_errors: Mutex<BTreeMap<SocketAddr, Result<ProposeError, RpcError>>>,
     /// Whether the servers simulate a version without prefetch support.
     ignores_prefetch: AtomicBool,
+    /// Whether the servers simulate version 0.17.0, which has no compact responses.
+    is_plain: AtomicBool,
     response_bytes: AtomicUsize,
     request_bytes: AtomicUsize,
 }
@@ -104,6 +108,7 @@ impl FakeCluster {
             level: Mutex::default(),
             write_errors: Mutex::default(),
             ignores_prefetch: AtomicBool::new(false),
+            is_plain: AtomicBool::new(false),
             response_bytes: AtomicUsize::new(0),
             request_bytes: AtomicUsize::new(0),
         })
@@ -219,6 +224,7 @@ impl RpcTransport for FakeTransport {
         let is_older = status().level < Some(CommandLevel::TAKEOVER);
         request.delta.take_if(|_| is_older);
         request.prefetch.take_if(|_| self.0.ignores_prefetch.load(Ordering::Relaxed));
+        request.is_compact &= !self.0.is_plain.load(Ordering::Relaxed);
         let body = encode_message(&request);
         Box::pin(async move {
             let mut is_up = server.is_up.subscribe();

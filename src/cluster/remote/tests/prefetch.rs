@@ -2,13 +2,14 @@
 //! that were never queried before.
 
 use fastrand::Rng;
-use lictor_base::model::limits::{EXCERPT_INSTANCES_MAX, PREFETCH_FALLBACK_AFTER};
+use lictor_base::model::limits::PREFETCH_FALLBACK_AFTER;
 use lictor_state::acl::{AccessLevel, Authorizer, DefaultPolicy, NamedResource, RuleSet};
 use lictor_state::catalog::fixture::random_command;
 
 use super::*;
+use crate::remote::pack::strip_for_dns;
 
-fn scope_with_limit(instances_max: u32) -> PrefetchScope {
+pub(super) fn scope_with_limit(instances_max: u32) -> PrefetchScope {
     PrefetchScope {
         rules: Authorizer::allow_all().node_and_service_rules(),
         instances_max,
@@ -29,7 +30,7 @@ fn scope_with_prefix(prefix: &str) -> PrefetchScope {
 }
 
 impl FakeCluster {
-    async fn start_prefetching_agent(
+    pub(super) async fn start_prefetching_agent(
         self: &Arc<Self>,
         file: Option<PathBuf>,
         scope: PrefetchScope,
@@ -40,7 +41,7 @@ impl FakeCluster {
         agent
     }
 
-    fn take_response_bytes(&self) -> usize {
+    pub(super) fn take_response_bytes(&self) -> usize {
         self.response_bytes.swap(0, Ordering::Relaxed)
     }
 }
@@ -48,24 +49,25 @@ impl FakeCluster {
 impl TestClientAgent {
     /// Returns the names of the nodes on which a service runs, according to the agent's prefetched
     /// data.
-    fn prefetched_nodes(&self, name: &str) -> Vec<String> {
+    pub(super) fn prefetched_nodes(&self, name: &str) -> Vec<String> {
         let state = self.cache.shared.state.lock().unwrap();
         let excerpt = state.prefetcher.store.decode_service(&ServiceName::new(name).unwrap());
         excerpt.into_iter().flat_map(|it| it.nodes).map(|it| it.node.name.to_string()).collect()
     }
 
     #[track_caller]
-    fn assert_prefetched_all(&self, cluster: &FakeCluster) {
+    pub(super) fn assert_prefetched_all(&self, cluster: &FakeCluster) {
         let (state, catalog) =
             (self.cache.shared.state.lock().unwrap(), cluster.catalog.lock().unwrap());
         let names = catalog.services().map(|service| service.name.clone());
         for name in names.chain(["web", "db"].map(|name| ServiceName::new(name).unwrap())) {
             let copy =
                 state.prefetcher.store.decode_service(&name).map(|it| it.nodes).unwrap_or_default();
-            assert_eq!(
-                copy,
-                catalog.collect_for_client_cache(&ExcerptKey::Service(name), Revision(0)).nodes
-            );
+            let original =
+                catalog.collect_for_client_cache(&ExcerptKey::Service(name), Revision(0));
+            let mut both = [copy, original.nodes];
+            both.iter_mut().flatten().for_each(strip_for_dns);
+            assert_eq!(both[0], both[1]);
         }
     }
 }
@@ -135,7 +137,8 @@ async fn prefetch_tracks_random_changes_without_polling() {
 #[ignore = "slow"]
 async fn multi_page_service_converges_while_changing() {
     let cluster = FakeCluster::new();
-    for number in 0..=EXCERPT_INSTANCES_MAX {
+    cluster.is_plain.store(true, Ordering::Relaxed);
+    for number in 0..=4_096 {
         cluster.register(&format!("n{number}"), "web", "passing");
     }
     let agent = cluster.start_agent(None, Now(0));
@@ -326,4 +329,48 @@ async fn own_instance_is_not_used_in_an_outage_if_it_may_be_a_standby() {
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
     assert!(agent.prefetched_nodes("pg").is_empty());
     assert!(agent.cache.subscribe(&service_key("pg")).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn smallest_services_are_kept_above_the_limit() {
+    let (cluster, mut rng) = (FakeCluster::new(), Rng::with_seed(1));
+    let agent = cluster.start_prefetching_agent(None, scope_with_limit(12)).await;
+    for _ in 0..300 {
+        let (node, service) = (format!("n{}", rng.u8(..6)), format!("s{}", rng.u8(..5)));
+        cluster.register(&node, &service, "passing");
+        if rng.bool() {
+            cluster.deregister(&node, &service);
+        }
+        let calls = cluster.call_count();
+        wait_for_updates().await;
+        assert!(cluster.call_count() - calls <= 2, "the agent has fetched everything again");
+        let catalog = cluster.catalog.lock().unwrap();
+        let (mut services, mut total) = (Vec::from_iter(catalog.services()), 0);
+        services.sort_by_key(|it| it.instances.len());
+        for service in services {
+            total += service.instances.len();
+            let expected = if total <= 12 { service.instances.len() } else { 0 };
+            assert_eq!(agent.prefetched_nodes(service.name.as_str()).len(), expected);
+            assert!(!agent.cache.is_service_known_absent(&service.name));
+        }
+        assert_eq!(agent.cache.prefetch_state() == PrefetchState::Complete, total <= 12);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn query_for_a_failed_node_does_not_revive_its_prefetched_instances() {
+    let mut keys = [service_key("web"), node_key("n1")];
+    for _ in 0..2 {
+        let cluster = FakeCluster::new();
+        cluster.register("n1", "web", "passing");
+        let checks = serde_json::json!([{"id": "disk", "status": "critical"}]);
+        cluster.apply(serde_json::json!({"op": "register", "node": "n1", "checks": checks}));
+        let agent = cluster.start_prefetching_agent(None, scope_with_limit(10)).await;
+        cluster.set_servers_up(false);
+        for key in &keys {
+            assert_eq!(agent.cache.subscribe(key).await, Ok(SubscribeOutcome::Cached));
+        }
+        assert_eq!(agent.format_services(), "web: n1 critical\n");
+        keys.reverse();
+    }
 }

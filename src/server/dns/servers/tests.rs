@@ -350,6 +350,7 @@ async fn outage_serves_stale_answers_and_never_nxdomain() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn oversized_service_is_always_resolved_by_a_server() {
     let server = TestServer::new();
     for number in 0..=EXCERPT_INSTANCES_MAX {

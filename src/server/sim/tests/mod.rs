@@ -17,6 +17,8 @@ mod sessions;
 
 mod outage;
 
+mod large_services;
+
 mod response_cache;
 
 mod blocked_leader;

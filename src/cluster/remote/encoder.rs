@@ -1,0 +1,131 @@
+//! Encodes a server's excerpts. Subscribers that know the same revision of a large service share one
+//! encoding.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use lictor_base::model::limits::{EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX};
+use lictor_base::model::number::Revision;
+use lictor_base::util::lock::lock;
+use lictor_state::catalog::delta::LARGE_SERVICE_MIN;
+use lictor_state::catalog::state::ServiceEntry;
+use lictor_state::catalog::{Excerpt, ExcerptKey, View};
+
+use crate::remote::message::encode_message;
+use crate::remote::pack::{PackCache, PackKind};
+
+#[derive(Default)]
+pub(super) struct ExcerptEncoder {
+    shared: Mutex<SharedExcerpts>,
+    packs: PackCache,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum ExcerptFormat {
+    Compact,
+    /// Agents up to 0.17.0 accept neither compression nor an `InstanceDelta`.
+    Plain,
+    /// Another datacenter sees only the permissions of global tokens.
+    GlobalTokens,
+}
+
+#[derive(Default)]
+struct SharedExcerpts {
+    /// The revisions are those of the service and of the subscriber. The oldest excerpt comes first.
+    excerpts: BTreeMap<([Revision; 2], ExcerptKey, ExcerptFormat), Bytes>,
+    bytes: usize,
+}
+
+impl ExcerptEncoder {
+    /// Returns the data of `key` for an agent that has the revision `known`.
+    pub(super) fn encode(
+        &self,
+        view: &View,
+        key: &ExcerptKey,
+        known: Revision,
+        format: ExcerptFormat,
+    ) -> Bytes {
+        if format == ExcerptFormat::GlobalTokens {
+            return encode_message(&build_global_token_excerpt(view, key));
+        }
+        let revision = view.revision_for_cache_key(key);
+        let encode = || {
+            let encoded = self.build(view, key, known, format).map(|it| encode_message(&it));
+            let refuse =
+                || encode_message(&Excerpt { revision, is_too_large: true, ..Excerpt::default() });
+            encoded.filter(|it| it.len() <= EXCERPTS_BYTES_MAX).unwrap_or_else(refuse)
+        };
+        if find_large_service(view, key).is_none() {
+            return encode();
+        }
+        let id = ([revision, known], key.clone(), format);
+        if let Some(encoded) = lock(&self.shared).excerpts.get(&id) {
+            return encoded.clone();
+        }
+        let encoded = encode();
+        let SharedExcerpts { excerpts, bytes } = &mut *lock(&self.shared);
+        while (SHARED_BYTES_MAX < *bytes || SHARED_EXCERPTS_MAX <= excerpts.len())
+            && let Some((_, oldest)) = excerpts.pop_first()
+        {
+            *bytes -= oldest.len();
+        }
+        *bytes += encoded.len();
+        *bytes -= excerpts.insert(id, encoded.clone()).map_or(0, |it| it.len());
+        encoded
+    }
+
+    /// Returns `None` if the service is too large for the format.
+    fn build(
+        &self,
+        view: &View,
+        key: &ExcerptKey,
+        known: Revision,
+        format: ExcerptFormat,
+    ) -> Option<Excerpt> {
+        let Some(service) = find_large_service(view, key) else {
+            return Some(view.collect_for_client_cache(key, known));
+        };
+        if format == ExcerptFormat::Plain {
+            let fits = service.instances.len() <= PLAIN_INSTANCES_MAX;
+            return fits.then(|| view.collect_for_client_cache(key, known));
+        }
+        let revision = view.revision_for_cache_key(key);
+        if service.instances.len() < PACKED_INSTANCES_MIN {
+            return Some(match view.delta_since(service, known, usize::MAX) {
+                None => view.collect_for_client_cache(key, known),
+                delta => Excerpt { revision, delta, ..Excerpt::default() },
+            });
+        }
+        let service = Some(service).filter(|it| it.instances.len() <= EXCERPT_INSTANCES_MAX)?;
+        let (packed, delta) =
+            self.packs.build_update(view, service, known, PackKind::Subscription)?;
+        Some(Excerpt { revision, packed, delta, ..Excerpt::default() })
+    }
+}
+
+fn find_large_service<'v>(view: &'v View, key: &ExcerptKey) -> Option<&'v Arc<ServiceEntry>> {
+    let ExcerptKey::Service(name) = key else { return None };
+    view.service(name.folded()).filter(|it| LARGE_SERVICE_MIN <= it.instances.len())
+}
+
+fn build_global_token_excerpt(view: &View, key: &ExcerptKey) -> Excerpt {
+    let revision = view.revision_for_cache_key(key);
+    let ExcerptKey::Token(secret) = key else {
+        return Excerpt { revision, ..Excerpt::default() };
+    };
+    let token =
+        view.acl_token_by_secret(*secret).filter(|token| !token.is_local && !token.is_anonymous());
+    let grants = token.map(|token| Arc::new(view.grants_for_token(&token)));
+    Excerpt { revision, grants, ..Excerpt::default() }
+}
+
+const SHARED_EXCERPTS_MAX: usize = 256;
+
+const SHARED_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// A smaller service is sent faster than it is compressed.
+const PACKED_INSTANCES_MIN: usize = 256;
+
+/// Each plain excerpt lists all nodes of its service, so the limit is lower.
+const PLAIN_INSTANCES_MAX: usize = 4_096;

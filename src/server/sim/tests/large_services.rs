@@ -1,0 +1,77 @@
+//! Tests that client agents follow a large service through its deltas and packs, while servers and
+//! agents crash. A restarted server remembers fewer changes than the others.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use lictor_base::model::name::ServiceName;
+use lictor_base::model::principal::Principal;
+use lictor_state::catalog::{ExcerptKey, View};
+use lictor_state::cluster::Proposer as _;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::sim::SimServers;
+use crate::sim::agents::SimAgents;
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn cached_and_prefetched_copies_match_the_catalog_after_crashes() {
+    let (servers, mut rng) = (SimServers::new(1, 3), fastrand::Rng::with_seed(1));
+    tokio::join!(servers.start(1), servers.start(2), servers.start(3));
+    let agents = SimAgents::new(&servers, 2, 1);
+    agents.start(1);
+    agents.start(2);
+    for node in 0..300 {
+        write(&servers, registration(node, 1)).await;
+    }
+    let mut expected = BTreeMap::new();
+    for round in 2..10 {
+        let (server, agent) = (rng.u8(1..=3), rng.u8(1..=2));
+        for step in 0..12 {
+            match step {
+                2 => servers.kill(server),
+                4 => agents.kill(agent),
+                6 => servers.start(server).await,
+                8 => drop(agents.start(agent)),
+                _ => {}
+            }
+            let (node, is_removed) = (rng.u16(..330), rng.u8(..4) == 0);
+            let removal = json!({"op": "deregister", "node": format!("x{node}"), "target": "node"});
+            write(&servers, if is_removed { removal } else { registration(node, round) }).await;
+            sleep(Duration::from_millis(100)).await;
+        }
+        sleep(Duration::from_secs(3)).await;
+        expected = list_ports(&servers.reader(1).load());
+        assert_eq!(query_ports(&agents, 1).await, expected, "round {round}");
+    }
+    (1..=3).for_each(|server| servers.kill(server));
+    agents.kill(2);
+    agents.start(2);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(query_ports(&agents, 2).await, expected, "this agent was never asked before");
+}
+
+fn registration(node: u16, port: u16) -> Value {
+    json!({
+        "op": "register", "node": format!("x{node}"), "machine": {"address": "192.0.2.1"},
+        "service": {"id": "big", "name": "big", "port": port},
+    })
+}
+
+async fn write(servers: &SimServers, command: Value) {
+    let leader = servers.raft_node(servers.wait_for_leader().await);
+    leader.propose(&Principal::Agent, serde_json::from_value(command).unwrap()).await.unwrap();
+}
+
+async fn query_ports(agents: &SimAgents, number: u8) -> BTreeMap<String, u16> {
+    let (agent, key) =
+        (agents.agent(number).unwrap(), ExcerptKey::Service(ServiceName::new("big").unwrap()));
+    agent.run_in_process(agent.cache.subscribe(&key)).await.unwrap().unwrap();
+    list_ports(&agent.cache.reader().load())
+}
+
+fn list_ports(view: &View) -> BTreeMap<String, u16> {
+    let instances = view.service("big").unwrap().instances.values();
+    instances.map(|it| (it.node.name.to_string(), it.service.port)).collect()
+}
