@@ -7,17 +7,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ipnet::IpNet;
 use lictor_base::model::cluster::member::{Member, MemberTags};
 use lictor_base::model::limits::{GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_STREAM_TIMEOUT};
 use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::model::time::Now;
 use lictor_base::supervise::{self, in_current_sim_process};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::gossip::GossipError;
 use crate::gossip::clock::GossipClock;
 use crate::gossip::coordinates::{CoordinateTracker, PoolCoordinates};
 use crate::gossip::fallback::FallbackStreams;
@@ -35,6 +36,7 @@ use crate::gossip::wire::{
     DatagramError, FrameError, MemberFilter, MemberRecord, StreamFrame, WireFormatError,
     WireUserEvent,
 };
+use crate::gossip::{GossipError, pause_after_pass};
 
 /// A request to the task that owns the pool's state.
 pub(in crate::gossip) enum PoolRequest {
@@ -85,6 +87,9 @@ pub(in crate::gossip) struct PoolDriver {
     pub(in crate::gossip) keyring: Keyring,
     pub(in crate::gossip) requests: mpsc::Receiver<PoolRequest>,
     pub(in crate::gossip) members: watch::Sender<Arc<Vec<Member>>>,
+    pub(in crate::gossip) publishing_paused_until: Option<Now>,
+    /// The encoded member list of a large pool, and its expiry.
+    pub(in crate::gossip) shared_list: Option<(Now, Bytes)>,
     pub(in crate::gossip) suspects: watch::Sender<Vec<NodeName>>,
     pub(in crate::gossip) unreachable: watch::Sender<Vec<SocketAddr>>,
     /// Delivers user events fired by other agents.
@@ -184,7 +189,9 @@ impl PoolDriver {
                     // ack is queued.
                     self.receive_pending_datagrams(&mut buffer, DATAGRAMS_BEFORE_TICK_MAX);
                     self.membership.tick(self.clock.now());
+                    self.shared_list.take_if(|(expiry, _)| *expiry <= self.clock.now());
                 }
+                () = self.clock.sleep_until_deadline(self.publishing_paused_until) => {}
                 Some(Ok(finished)) = self.exchanges.running.join_next() => self.handle_finished_state_exchange(finished),
                 Some(Ok((to, reply))) = self.fallback.running.join_next() => {
                     self.membership.handle_tcp_fallback_reply(to, reply, self.clock.now());
@@ -247,23 +254,35 @@ impl PoolDriver {
         }
     }
 
-    /// Publishes the member list if it has changed, and executes the state machine's pending
-    /// actions.
-    fn execute_membership_actions(&mut self) {
-        // Publish the member list to local readers before sending any messages, so that other
-        // agents never learn of a change before this agent's own API shows it.
-        if let Some(members) = self.membership.members_if_changed()
-            && members != **self.members.borrow()
-        {
+    /// Publishes the members and the suspects if they have changed. Many tasks then visit the whole
+    /// list, so a large pool publishes many changes together.
+    fn publish_members(&mut self) {
+        let now = self.clock.now();
+        self.publishing_paused_until.take_if(|until| *until <= now);
+        if self.publishing_paused_until.is_some() {
+            return;
+        }
+        let members = self.membership.members_if_changed();
+        let has_new_suspects = !self.suspects.borrow().iter().eq(self.membership.suspects());
+        let has_changed = members.is_some() || has_new_suspects;
+        if let Some(members) = members.filter(|it| *it != **self.members.borrow()) {
             GossipLogger::log_status_changes(&self.members.borrow(), &members);
             if let Some(tracker) = &mut self.coordinate_tracker {
                 tracker.forget_former_members(&members);
             }
             self.members.send_replace(Arc::new(members));
         }
-        if !self.suspects.borrow().iter().eq(self.membership.suspects()) {
+        if has_new_suspects {
             self.suspects.send_replace(self.membership.suspects().cloned().collect());
         }
+        let pause = pause_after_pass(self.members.borrow().len());
+        self.publishing_paused_until = (has_changed && !pause.is_zero()).then(|| now.after(pause));
+    }
+
+    /// Executes the state machine's pending actions.
+    fn execute_membership_actions(&mut self) {
+        // Publish first, so that other agents do not learn of a change before this agent's API does.
+        self.publish_members();
         if !self.unreachable.borrow().iter().eq(self.membership.unreachable_members()) {
             self.unreachable.send_replace(self.membership.unreachable_members().copied().collect());
         }
@@ -427,6 +446,7 @@ impl PoolDriver {
             }
         }
         self.membership.finish_leave(self.clock.now());
+        self.publishing_paused_until = None;
         self.execute_membership_actions();
     }
 }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ipnet::IpNet;
 use lictor_base::accept::{
     ConnectionLimiter, ConnectionMetrics, PeerAddress, accept_until_stopped,
@@ -15,6 +16,7 @@ use lictor_base::model::limits::{
 };
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::report::agent_problem::ProblemReport;
+use lictor_base::model::time::Now;
 use lictor_base::supervise::in_current_sim_process;
 use tokio::io::AsyncWriteExt as _;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -27,8 +29,10 @@ use crate::gossip::keyring::Keyring;
 use crate::gossip::pool::is_source_allowed;
 use crate::gossip::sockets::{GossipStream, IncomingStreams};
 use crate::gossip::stream::{self, StateMessage};
+use crate::gossip::timing::pause_after_pass;
 use crate::gossip::wire::{
-    self, ENCRYPTED_BYTE, FrameError, MemberFilter, StreamFrame, VERSION_BYTE, WireFormatError,
+    self, DatagramError, ENCRYPTED_BYTE, FrameError, MemberFilter, StreamFrame, VERSION_BYTE,
+    WireFormatError,
 };
 
 /// The parts of the pool that respond to requests.
@@ -137,7 +141,8 @@ async fn read_request_and_respond(
         let _ = requests.send(PoolRequest::HandleFrame { frame, source: source.ip(), reply }).await;
         match response.await {
             Ok(FrameResponse::Continue) => {}
-            Ok(FrameResponse::State(message)) => {
+            Ok(FrameResponse::State(shared, message)) => {
+                stream.write_all(&shared).await?;
                 return stream::write_member_record_frames(stream, message, keyring).await;
             }
             Ok(FrameResponse::Refused(frame) | FrameResponse::Datagrams(frame)) => {
@@ -171,15 +176,7 @@ impl PoolDriver {
                     .merge_record_chunk(frame.records, now)
                     .map(|()| FrameResponse::Continue)
             } else {
-                let reply = self.membership.respond_to_state_exchange(
-                    &frame.sender,
-                    frame.records,
-                    &frame.filter,
-                    now,
-                );
-                reply.map(|records| {
-                    FrameResponse::State(self.build_state_message(MemberFilter::All, records))
-                })
+                self.respond_with_members(frame, now)
             };
             match response {
                 Ok(response) => return response,
@@ -193,6 +190,39 @@ impl PoolDriver {
         self.log.log_rejected_message(source, &reason, now);
         let frame = StreamFrame::new(self.membership.identity().clone(), self.datacenter.clone());
         FrameResponse::Refused(StreamFrame { refusal: Some(reason), ..frame })
+    }
+
+    fn respond_with_members(
+        &mut self,
+        request: StreamFrame,
+        now: Now,
+    ) -> Result<FrameResponse, DatagramError> {
+        let StreamFrame { sender, records, filter, .. } = request;
+        let may_share = self.membership.is_large_pool() && !matches!(filter, MemberFilter::One(_));
+        // The records of both agents must be current, so they follow the shared list.
+        let current = if may_share { &MemberFilter::One(sender.name.clone()) } else { &filter };
+        let records = self.membership.respond_to_state_exchange(&sender, records, current, now)?;
+        let needs_list = may_share
+            && !matches!(filter, MemberFilter::Changes(it) if it == self.membership.member_list_checksum());
+        let shared = if needs_list { self.encode_shared_list(now) } else { Bytes::new() };
+        Ok(FrameResponse::State(shared, self.build_state_message(MemberFilter::All, records)))
+    }
+
+    /// Returns the frames of a recent member list. After a power cut, hundreds of agents request it
+    /// every second.
+    fn encode_shared_list(&mut self, now: Now) -> Bytes {
+        if let Some((_, encoded)) = self.shared_list.as_ref().filter(|(expiry, _)| now < *expiry) {
+            return encoded.clone();
+        }
+        let mut records = self.membership.member_records_for_filter(&MemberFilter::All);
+        let expiry = now.after(pause_after_pass(records.len()));
+        records.retain(|it| it.identity.name != self.membership.identity().name);
+        let frames = self.build_state_message(MemberFilter::All, records).into_frames();
+        // Encoding into a `Vec` cannot fail.
+        let frames = frames.flat_map(|it| {
+            wire::encode_frame(&StreamFrame { continues: true, ..it }, &self.keyring)
+        });
+        self.shared_list.insert((expiry, frames.collect::<Vec<_>>().concat().into())).1.clone()
     }
 }
 
@@ -208,8 +238,9 @@ fn describe_pool(datacenter: &Datacenter) -> String {
 pub(in crate::gossip) enum FrameResponse {
     /// The request continues in further frames, so no response is sent yet.
     Continue,
-    /// The last frame of the request has been merged. The response is this list of member records.
-    State(StateMessage),
+    /// The last frame of the request has been merged. The response consists of these encoded frames,
+    /// if any, and of these member records.
+    State(Bytes, StateMessage),
     /// The frame was rejected; the response carries the reason.
     Refused(StreamFrame),
     /// The replies to a gossip datagram that arrived over TCP because UDP is blocked.

@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 
 use lictor_base::model::name::NodeName;
 
-use crate::gossip::GossipError;
 use crate::gossip::driver::{ExchangeOrigin, JoinReplySender, PoolDriver};
 use crate::gossip::membership::Claimant;
 use crate::gossip::wire::{MemberFilter, MemberRecord};
+use crate::gossip::{GossipError, LARGE_POOL_MIN};
 
 /// A join between its two exchanges.
 pub(in crate::gossip) struct DeferredJoin {
@@ -33,7 +33,13 @@ impl PoolDriver {
         let is_last = fetched.is_some() || !records.is_empty();
         if let Some(fetched) = fetched {
             records.retain(|record| fetched.get(&record.identity.name) != Some(record));
-            filter = MemberFilter::Changes(self.membership.member_list_checksum());
+            // A large pool has usually changed since the first exchange. The agent soon catches up from
+            // a random member instead.
+            filter = if LARGE_POOL_MIN <= fetched.len() {
+                MemberFilter::One(self.membership.identity().name.clone())
+            } else {
+                MemberFilter::Changes(self.membership.member_list_checksum())
+            };
         }
         let message = self.build_state_message(filter, records);
         self.exchanges.start(to, message, ExchangeOrigin::Join { reply, is_last }, &self.keyring);

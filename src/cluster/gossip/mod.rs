@@ -57,7 +57,7 @@ pub use self::pool::{GossipPool, JoinOutcome, PoolOptions};
 pub use self::sockets::{
     DatagramSocket, GossipStream, IoFuture, PoolSockets, StreamDialer, StreamListener,
 };
-pub use self::timing::GossipTiming;
+pub use self::timing::{GossipTiming, LARGE_POOL_MIN, pause_after_pass};
 #[doc(hidden)]
 pub use self::wire::{is_valid_datagram, reencode_frame};
 

@@ -123,6 +123,8 @@ impl GossipPool {
             keyring: options.keyring.clone(),
             requests: receiver,
             members: members_sender,
+            publishing_paused_until: None,
+            shared_list: None,
             suspects: watch::Sender::default(),
             unreachable: watch::Sender::default(),
             events: events_sender,

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use lictor_base::accept::{Accept, ByteStream, TcpListeners};
 use lictor_base::model::address::wildcard_bind_address;
+use socket2::SockRef;
 use tokio::net::{TcpListener, UdpSocket, lookup_host};
 use tokio::time::timeout;
 
@@ -75,6 +76,10 @@ impl PoolSockets {
     /// address family.
     #[must_use]
     pub fn from_dual_stack_sockets(udp: Vec<UdpSocket>, tcp: TcpListeners) -> Self {
+        for socket in &udp {
+            // The default size still works, but loses more datagrams in a burst.
+            let _ = SockRef::from(socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
+        }
         let is_ipv4 = |socket: &UdpSocket| socket.local_addr().is_ok_and(|it| it.is_ipv4());
         let sockets = udp.into_iter().map(|socket| (is_ipv4(&socket), socket)).collect();
         let (udp, port) =
@@ -209,6 +214,9 @@ async fn is_udp_closed(to: SocketAddr) -> io::Result<bool> {
 
 /// Time to wait for an ICMP "port unreachable" error.
 const UNREACHABLE_WAIT: Duration = Duration::from_millis(200);
+
+/// After a mass join or failure, thousands of agents report to a server within seconds.
+const RECEIVE_BUFFER_BYTES: usize = 1024 * 1024;
 
 #[cfg(test)]
 mod tests {

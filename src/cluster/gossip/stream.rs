@@ -93,18 +93,24 @@ pub(in crate::gossip) async fn write_member_record_frames(
     message: StateMessage,
     keyring: &Keyring,
 ) -> Result<(), FrameError> {
-    let StateMessage { sender, datacenter, filter, records } = message;
-    let mut chunks = records.chunks(RECORDS_PER_FRAME).peekable();
-    loop {
-        let records = chunks.next().unwrap_or_default().to_vec();
-        let continues = chunks.peek().is_some();
-        let (sender, datacenter, filter) = (sender.clone(), datacenter.clone(), filter.clone());
-        let frame =
-            StreamFrame { filter, records, continues, ..StreamFrame::new(sender, datacenter) };
+    for frame in message.into_frames() {
         wire::write_frame(stream, &frame, keyring).await?;
-        if !continues {
-            return Ok(());
-        }
+    }
+    Ok(())
+}
+
+impl StateMessage {
+    /// Even a message without records has one frame.
+    pub(in crate::gossip) fn into_frames(self) -> impl Iterator<Item = StreamFrame> {
+        let Self { sender, datacenter, filter, records } = self;
+        let (count, mut records) =
+            (records.len().div_ceil(RECORDS_PER_FRAME).max(1), records.into_iter());
+        (1..=count).map(move |number| StreamFrame {
+            filter: filter.clone(),
+            records: records.by_ref().take(RECORDS_PER_FRAME).collect(),
+            continues: number < count,
+            ..StreamFrame::new(sender.clone(), datacenter.clone())
+        })
     }
 }
 

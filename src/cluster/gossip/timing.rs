@@ -53,3 +53,21 @@ impl GossipTiming {
         }
     }
 }
+
+/// Returns how long a task pauses after it has visited all `members`, so that it needs the same share
+/// of a core in a pool of any size. A small pool needs no pause.
+#[must_use]
+pub fn pause_after_pass(members: usize) -> Duration {
+    if members < LARGE_POOL_MIN {
+        return Duration::ZERO;
+    }
+    (PAUSE_PER_MEMBER * u32::try_from(members).unwrap_or(u32::MAX)).min(PAUSE_MAX)
+}
+
+/// From this size on, agents avoid work that involves the whole member list.
+pub const LARGE_POOL_MIN: usize = 128;
+
+const PAUSE_PER_MEMBER: Duration = Duration::from_micros(40);
+
+/// The leader takes a much longer gap between its passes for a pause of its process.
+const PAUSE_MAX: Duration = Duration::from_millis(500);

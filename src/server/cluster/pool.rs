@@ -26,7 +26,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::join_error::JoinError;
-use crate::cluster::seeds::{ResolvedSeed, resolve_seeds};
+use crate::cluster::seeds::{ResolvedSeed, join_seeds, resolve_seeds};
 use crate::cluster::unavailability::MachineRejection;
 use crate::{ServerError, clock};
 
@@ -210,8 +210,8 @@ impl PoolHandle {
         };
         let (resolved, errors) = resolve_seeds(pool, seeds, &self.seed_ports).await;
         let mut errors: Vec<_> = errors.into_iter().map(JoinError::other).collect();
-        let (mut answered, members) = (0, self.members());
-        for result in join_all(resolved.iter().map(|seed| seed.join(pool, &members))).await {
+        let mut answered = 0;
+        for result in join_seeds(pool, &resolved).await {
             match result {
                 Ok(()) => answered += 1,
                 Err(reason) => errors.push(reason),

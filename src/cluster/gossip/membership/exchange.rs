@@ -19,7 +19,7 @@ use crate::gossip::membership::outbox::TimerEvent;
 use crate::gossip::membership::reconnect::{choose_reconnect_target, disagrees_on_member_death};
 use crate::gossip::membership::rejoin::{PreviousMembers, SavedMember};
 use crate::gossip::membership::roster::MemberFingerprint;
-use crate::gossip::membership::{GossipAction, Membership};
+use crate::gossip::membership::{BACKLOG_MAX, GossipAction, Membership};
 use crate::gossip::wire::{DatagramError, MemberBroadcast, MemberFilter, MemberRecord};
 
 #[derive(Clone, Debug)]
@@ -68,11 +68,16 @@ impl Membership {
         let local = self.local_record().into_iter();
         match filter {
             MemberFilter::One(name) if *name == self.swim.identity().name => local.collect(),
-            MemberFilter::One(name) => local.chain(self.roster.record_by_name(name, now)).collect(),
+            MemberFilter::One(name) => {
+                let known = self.roster.record_by_name(name, now);
+                self.update_members_from_swim(known.iter().map(|it| &it.identity));
+                local.chain(self.roster.record_by_name(name, now)).collect()
+            }
             MemberFilter::Changes(checksum) if *checksum == self.member_list_checksum() => {
                 local.collect()
             }
             MemberFilter::All | MemberFilter::Changes(_) => {
+                self.update_selected_members_from_swim(|_| true);
                 local.chain(self.roster.records(now)).collect()
             }
         }
@@ -169,7 +174,7 @@ impl Membership {
     ) -> Result<(), DatagramError> {
         self.outbox.now = now;
         self.outbox.timers.postpone_after_process_pause(now);
-        self.update_member_list_from_swim();
+        self.update_members_from_swim(records.iter().map(|record| &record.identity));
         self.enforce_member_limit(records.iter().map(|record| &record.identity.name))?;
         for record in &records {
             let tags = record.tags.as_ref();
@@ -213,11 +218,12 @@ impl Membership {
             );
             broadcasts.extend(tags.map(|tags| MemberBroadcast::tags_update(&name, tags)));
         }
-        self.outbox.needs_full_refresh |= !updates.is_empty();
-        let applied = self.swim.apply_many(updates.into_iter(), !is_joining, &mut self.outbox);
+        self.outbox.changed.extend(updates.iter().map(|it| it.id().clone()));
+        let should_broadcast = !is_joining && updates.len() < BACKLOG_MAX;
+        let applied = self.swim.apply_many(updates.into_iter(), should_broadcast, &mut self.outbox);
         for item in broadcasts {
             if is_joining && item.name != self.swim.identity().name {
-                self.roster.apply_broadcast_if_newer(&item, now);
+                self.is_list_dirty |= self.roster.apply_broadcast_if_newer(&item, now);
             } else {
                 self.handle_broadcast(item);
             }
@@ -338,7 +344,11 @@ impl Membership {
         failed
             .extend(self.previous.addresses_not_seen_since_restart(&self.roster, self.outbox.now));
         let agents = self.swim.num_members() + 1;
-        if let Some(address) = choose_reconnect_target(failed, agents, &mut self.rng) {
+        // In a cloud, a replacement with another name often gets the address of a failed member.
+        if let Some(address) = choose_reconnect_target(failed, agents, &mut self.rng)
+            && address != self.swim.identity().address
+            && self.swim.iter_members().all(|it| it.id().address != address)
+        {
             self.start_state_exchange(address, MemberFilter::All, ExchangePurpose::Sync);
         }
     }
@@ -356,9 +366,13 @@ impl Membership {
         match self.detector.next_round(name, number, &mut self.swim, &mut self.outbox) {
             None => {}
             Some(CheckRound::NotifyDead(identity)) => {
+                self.report_to_servers(&foca::Member::down(identity.clone()));
                 self.notify_members_declared_dead(&[identity]);
             }
-            Some(CheckRound::Probe { member, needs_exchange }) => {
+            Some(CheckRound::Probe { member, needs_exchange, is_first }) => {
+                if is_first && member.state() == State::Suspect {
+                    self.report_to_servers(&member);
+                }
                 if needs_exchange {
                     self.send_liveness_check(member.id());
                 }
@@ -373,14 +387,18 @@ impl Membership {
         }
     }
 
+    /// Sends a suspicion or a verdict directly to the servers. Gossip carries only about 400 updates a
+    /// second, so the leader would hear of a lost zone too late.
+    fn report_to_servers(&mut self, member: &foca::Member<MemberIdentity>) {
+        let is_credible = matches!(self.local.state, LocalMemberState::Active)
+            && !self.outbox.budget.is_congested()
+            && !self.detector.may_be_cut_off(self.outbox.now);
+        if is_credible && self.is_large_pool() && !self.local.tags.values.is_server() {
+            self.send_to_servers(member, None);
+        }
+    }
+
     fn send_liveness_check(&mut self, identity: &MemberIdentity) {
-        // The liveness check sends this agent's record of the member, which must show any suspicion
-        // so that the member can refute it. foca emits no notification for suspicions, so copy its
-        // current state into the member list first.
-        self.roster.update_from_swim_state(
-            self.swim.iter_membership_state().filter(|it| it.id() == identity),
-            self.outbox.now,
-        );
         let purpose = ExchangePurpose::LivenessCheck(identity.clone());
         self.start_state_exchange(
             identity.address,

@@ -54,7 +54,7 @@ struct LivenessCheck {
 /// What the caller must send in one round of a liveness check.
 pub(super) enum CheckRound {
     /// Probe the member through witnesses, and also start an exchange with it if that flag is set.
-    Probe { member: foca::Member<MemberIdentity>, needs_exchange: bool },
+    Probe { member: foca::Member<MemberIdentity>, needs_exchange: bool, is_first: bool },
     /// Notify the member that it was declared dead, so that it can rejoin if it is alive.
     NotifyDead(MemberIdentity),
 }
@@ -217,9 +217,10 @@ impl FailureDetector {
             });
         check.rounds_sent += u32::from(may_send);
         let needs_exchange = may_send && !std::mem::replace(&mut check.is_exchange_running, true);
+        let is_first = check.rounds_sent == 1;
         self.checks.insert(name.clone(), check);
         outbox.schedule(TimerEvent::Check(name.clone(), number), ROUND_PERIOD);
-        may_send.then_some(CheckRound::Probe { member, needs_exchange })
+        may_send.then_some(CheckRound::Probe { member, needs_exchange, is_first })
     }
 
     /// Chooses the members through which a suspect is probed. Firewalls that separate client agents
@@ -276,9 +277,13 @@ impl FailureDetector {
         self.checks.get(&identity.name).is_some_and(|check| check.identity == *identity)
     }
 
+    pub(super) fn may_be_cut_off(&self, now: Now) -> bool {
+        self.inbound.has_no_recent_datagrams(now, self.suspicion_timeout)
+    }
+
     fn has_timed_out(&self, check: &LivenessCheck, now: Now) -> bool {
         let mut timeout = self.suspicion_timeout;
-        if !self.inbound.has_no_recent_datagrams(now, timeout) {
+        if !self.may_be_cut_off(now) {
             if now.since(self.inbound.since) < timeout {
                 // This agent was cut off until recently, so it could not have received a reply.
                 return false;
@@ -305,8 +310,7 @@ impl FailureDetector {
     ) {
         let Some(member) = find_member(swim, identity) else { return };
         let member = foca::Member::new(identity.clone(), member.incarnation(), state);
-        let should_broadcast =
-            !self.inbound.has_no_recent_datagrams(outbox.now, self.suspicion_timeout);
+        let should_broadcast = !self.may_be_cut_off(outbox.now);
         // Fails only if the member cannot be encoded, and it has been encoded before.
         let _ = swim.apply_many([member].into_iter(), should_broadcast, outbox);
     }

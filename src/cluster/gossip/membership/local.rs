@@ -17,7 +17,7 @@ use crate::gossip::identity::MemberIdentity;
 use crate::gossip::membership::budget::RECORD_BYTES;
 use crate::gossip::membership::conflict::{Claimant, ConflictKind, NameConflict};
 use crate::gossip::membership::outbox::TimerEvent;
-use crate::gossip::membership::{CATCH_UP_WAIT, Membership};
+use crate::gossip::membership::{BACKLOG_MAX, CATCH_UP_WAIT, Membership};
 use crate::gossip::wire::{
     GossipDatagram, MemberBroadcast, MemberRecord, SwimCodec, VersionedTags, WireUserEvent,
 };
@@ -162,12 +162,21 @@ impl Membership {
         if !matches!(self.local.state, LocalMemberState::Active) || self.local.is_new {
             return;
         }
-        let servers: Vec<_> =
-            self.roster.live_servers().take(TAG_RECIPIENTS_MAX).cloned().collect();
         let local = self.build_local_record(None).to_swim_member();
         let broadcast = MemberBroadcast::tags_update(&local.id().name, self.local.tags.clone());
-        self.outbox.charge(servers.len() * (RECORD_BYTES + broadcast.encode().len()));
-        self.send_member_updates(&servers, &Message::Gossip, |_| local.clone(), Some(&broadcast));
+        self.send_to_servers(&local, Some(&broadcast));
+    }
+
+    pub(super) fn send_to_servers(
+        &mut self,
+        update: &foca::Member<MemberIdentity>,
+        broadcast: Option<&MemberBroadcast>,
+    ) {
+        let servers: Vec<_> =
+            self.roster.live_servers().take(SERVER_RECIPIENTS_MAX).cloned().collect();
+        self.outbox
+            .charge(servers.len() * (RECORD_BYTES + broadcast.map_or(0, |it| it.encode().len())));
+        self.send_member_updates(&servers, &Message::Gossip, |_| update.clone(), broadcast);
     }
 
     pub(super) fn broadcast_tags(&mut self) {
@@ -191,7 +200,11 @@ impl Membership {
         if broadcast.name != self.swim.identity().name {
             if self.roster.apply_broadcast_if_newer(&broadcast, self.outbox.now) {
                 self.is_list_dirty = true;
-                self.queue_broadcast(&broadcast);
+                let has_client_tags =
+                    broadcast.tags.as_ref().is_some_and(|it| !it.values.is_server());
+                if !has_client_tags || self.swim.custom_broadcast_backlog() < BACKLOG_MAX {
+                    self.queue_broadcast(&broadcast);
+                }
                 self.check_for_duplicate_node_id(&broadcast.name);
             }
             return;
@@ -402,7 +415,7 @@ const BROADCAST_BYTES_MAX: usize = 1_024;
 const TAG_DELIVERIES: u8 = 2;
 
 /// More than a datacenter's servers, but it bounds the traffic in the WAN pool.
-const TAG_RECIPIENTS_MAX: usize = 9;
+const SERVER_RECIPIENTS_MAX: usize = 9;
 
 /// Interval at which a leave announcement is repeated to a member that has not acknowledged it. At
 /// least two are needed: the first makes the member mark this agent as down, and only the second

@@ -47,7 +47,7 @@ use std::net::SocketAddr;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-use foca::{Foca, Message, PeriodicParams, State, Timer};
+use foca::{Foca, Identity, Message, PeriodicParams, State, Timer};
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::limits::{GOSSIP_FALLBACK_REPLIES_MAX, MEMBERS_MAX};
 use lictor_base::model::name::NodeName;
@@ -66,7 +66,7 @@ use crate::gossip::membership::rejoin::{PreviousMembers, SaveThrottle};
 use crate::gossip::membership::roster::MemberRoster;
 use crate::gossip::membership::unreachable::UnreachableMembers;
 use crate::gossip::membership::user_events::EventHistory;
-use crate::gossip::timing::GossipTiming;
+use crate::gossip::timing::{GossipTiming, LARGE_POOL_MIN};
 use crate::gossip::wire::{
     BroadcastClassifier, DatacenterHash, DatagramError, GossipDatagram, MESSAGE_BYTES_MAX,
     MemberFilter, MemberRecord, ProbeMessage, SwimCodec, WireUserEvent,
@@ -415,24 +415,36 @@ impl Membership {
             self.broadcast_tags();
             let _ = self.swim.gossip(&mut self.outbox);
             self.outbox.schedule(TimerEvent::CatchUp, CATCH_UP_WAIT);
+            if self.is_large_pool() {
+                // This agent may have contacted only one server.
+                self.schedule_tag_delivery();
+            }
         }
         let changed = std::mem::take(&mut self.outbox.changed);
         if std::mem::take(&mut self.outbox.needs_full_refresh) {
-            self.update_member_list_from_swim();
+            self.is_list_dirty = true;
+            self.update_selected_members_from_swim(|_| true);
         } else if !changed.is_empty() {
-            self.update_selected_members_from_swim(|identity| changed.contains(identity));
+            self.is_list_dirty = true;
+            self.update_members_from_swim(&changed);
         }
     }
 
-    /// Updates the member list (`MemberRoster`) from foca's SWIM state.
-    fn update_member_list_from_swim(&mut self) {
-        self.update_selected_members_from_swim(|_| true);
+    /// Updates the entries that have the names of `members`.
+    fn update_members_from_swim<'a>(
+        &mut self,
+        members: impl IntoIterator<Item = &'a MemberIdentity>,
+    ) {
+        let mut names: Vec<u64> = members.into_iter().map(Identity::addr).collect();
+        names.sort_unstable();
+        if !names.is_empty() {
+            self.update_selected_members_from_swim(|it| names.binary_search(&it.addr()).is_ok());
+        }
     }
 
-    /// Updates the member list from foca's SWIM state, but only for the selected members. A full
-    /// refresh per join is too slow when hundreds of members join.
+    /// Copies foca's SWIM state of the selected members to the `MemberRoster`. foca reports no
+    /// suspicions or incarnations, so this must precede any use of them.
     fn update_selected_members_from_swim(&mut self, is_selected: impl Fn(&MemberIdentity) -> bool) {
-        self.is_list_dirty = true;
         let local = &self.swim.identity().name;
         let members = self.swim.iter_membership_state().filter(|member| is_selected(member.id()));
         let members = members.filter(|member| member.id().name != *local);
@@ -529,6 +541,10 @@ impl Membership {
         }
     }
 
+    pub(in crate::gossip) fn is_large_pool(&self) -> bool {
+        LARGE_POOL_MIN <= self.roster.len() + 1
+    }
+
     /// Returns the addresses of the members that have `status`, in unspecified order.
     fn addresses_with_status(&self, status: MemberStatus) -> Vec<SocketAddr> {
         self.roster.identities_with_status(status).map(|identity| identity.address).collect()
@@ -565,6 +581,10 @@ fn swim_config(timing: &GossipTiming, members: usize) -> foca::Config {
 
 /// Number of members used for an indirect probe, and for one gossip round.
 const FANOUT: NonZeroUsize = NonZeroUsize::new(3).unwrap();
+
+/// More new members than this spread faster through member lists than through gossip, in which they
+/// would delay leaves and user events for minutes.
+const BACKLOG_MAX: usize = 128;
 
 /// Interval between scans for expired members.
 const REAP_PERIOD: Duration = Duration::from_secs(60);

@@ -1,7 +1,7 @@
 //! Builds the member list by combining each member's SWIM state with the tags and leave
 //! announcements that it has broadcast.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ use crate::gossip::wire::{MemberBroadcast, MemberRecord, VersionedTags};
 /// All known members except this agent.
 pub(super) struct MemberRoster {
     entries: BTreeMap<NodeName, RosterEntry>,
+    /// The entries whose tags describe a server.
+    servers: BTreeSet<NodeName>,
     failed_retention: Duration,
     left_retention: Duration,
 }
@@ -72,10 +74,6 @@ impl RosterEntry {
         self.swim.as_ref().is_some_and(|swim| swim.state() != State::Down)
     }
 
-    fn is_server(&self) -> bool {
-        self.tags.as_ref().is_some_and(|tags| tags.values.is_server())
-    }
-
     /// Converts the entry to a record for a state exchange.
     fn to_record(&self, now: Now) -> Option<MemberRecord> {
         let record = MemberRecord::new(self.swim.as_ref()?);
@@ -100,7 +98,12 @@ impl RosterEntry {
 
 impl MemberRoster {
     pub(super) fn new(failed_retention: Duration, left_retention: Duration) -> Self {
-        Self { entries: BTreeMap::new(), failed_retention, left_retention }
+        Self {
+            entries: BTreeMap::new(),
+            servers: BTreeSet::new(),
+            failed_retention,
+            left_retention,
+        }
     }
 
     pub(super) fn get(&self, name: &NodeName) -> Option<&RosterEntry> {
@@ -165,6 +168,11 @@ impl MemberRoster {
             && entry.tags.as_ref().map(|current| current.version) < Some(tags.version)
         {
             entry.tags = Some(tags.clone());
+            if tags.values.is_server() {
+                self.servers.insert(broadcast.name.clone());
+            } else {
+                self.servers.remove(&broadcast.name);
+            }
             is_new = true;
         }
         let generation = entry.swim.as_ref().map(|swim| swim.id().generation);
@@ -200,6 +208,7 @@ impl MemberRoster {
             reaped.extend(entry.swim.as_ref().filter(|_| is_expired).map(|swim| swim.id().clone()));
             !is_expired
         });
+        self.servers.retain(|name| self.entries.contains_key(name));
         reaped
     }
 
@@ -228,11 +237,12 @@ impl MemberRoster {
     }
 
     pub(super) fn is_server(&self, name: &NodeName) -> bool {
-        self.entries.get(name).is_some_and(RosterEntry::is_server)
+        self.servers.contains(name)
     }
 
     pub(super) fn live_servers(&self) -> impl Iterator<Item = &MemberIdentity> {
-        let entries = self.entries.values().filter(|entry| entry.is_active() && entry.is_server());
+        let entries =
+            self.servers.iter().filter_map(|name| self.get(name)).filter(|it| it.is_active());
         entries.filter_map(|entry| Some(entry.swim.as_ref()?.id()))
     }
 

@@ -1,11 +1,15 @@
-//! Tests pools of hundreds of agents. The cost is quadratic in the pool size, so a thousand agents
-//! would take a minute.
+//! Tests pools of hundreds of agents. `LICTOR_GOSSIP_MEMBERS` sets the size of the pools that go
+//! through a mass join or failure, whose cost is cubic in that size.
 
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use lictor_base::model::cluster::member::MemberTags;
+use lictor_base::model::time::Now;
 
-use crate::gossip::tests::network::{GossipNetwork, ProcessState};
+use crate::gossip::membership::Membership;
+use crate::gossip::tests::network::{GossipNetwork, ProcessState, SERVERS};
 use crate::gossip::wire::{MemberFilter, MemberRecord};
 
 /// Returns a pool in which every agent starts with the full member list.
@@ -101,23 +105,85 @@ fn synced_agents_skip_full_state_exchange() {
     assert!(rate <= 550, "an idle agent sends {rate} bytes per second");
 }
 
+fn site_size() -> usize {
+    std::env::var("LICTOR_GOSSIP_MEMBERS").map_or(160, |count| count.parse().unwrap())
+}
+
+/// Runs until each of `agents` lists exactly the running agents as alive, and returns the seconds
+/// since `started`. No running agent may be declared dead meanwhile.
+fn time_to_converge(network: &mut GossipNetwork, agents: Range<usize>, started: Now) -> f64 {
+    let running: BTreeSet<_> = network.running_agents().map(|it| it.name.clone()).collect();
+    for agent in agents {
+        while network.agents[agent].state == ProcessState::Running {
+            let list = |it: &mut Membership, _| it.member_records_for_filter(&MemberFilter::All);
+            let records = network.with_membership(agent, list);
+            assert!(
+                records.iter().all(|it| it.identity.generation == records[0].identity.generation)
+            );
+            let alive: Vec<_> =
+                records.iter().filter(|it| it.is_alive() && it.tags.is_some()).collect();
+            if alive.len() == running.len()
+                && alive.iter().all(|it| running.contains(&it.identity.name))
+            {
+                break;
+            }
+            assert!(
+                network.now.since(started).as_secs() < 300,
+                "agent {agent} lists {}",
+                alive.len()
+            );
+            network.run_for(Duration::from_millis(250));
+        }
+    }
+    network.now.since(started).as_secs_f64()
+}
+
+/// Checks the seconds until the servers and until all agents have converged, and the bytes that an
+/// agent has sent for each member. The limits apply to the default size.
+#[expect(clippy::print_stdout, reason = "the manual quotes these figures")]
+fn check_convergence(network: &mut GossipNetwork, started: Now, limits: (f64, f64, usize)) {
+    let count = network.agents.len();
+    let servers = time_to_converge(network, 0..SERVERS, started);
+    println!("{count} members: the servers need {servers} s");
+    let all = time_to_converge(network, 0..count, started);
+    let bytes = network.sent_bytes / network.running_agents().count() / count;
+    println!("all agents need {all} s, and each sends {bytes} bytes per member");
+    assert!(160 < count || (servers <= limits.0 && all <= limits.1 && bytes <= limits.2));
+}
+
 #[test]
 #[ignore = "slow"]
-fn hundred_agents_join_concurrently() {
-    let count = 100;
-    let mut network = GossipNetwork::large(1, count);
-    (1..count).for_each(|agent| network.join(agent, 0));
-    let mut secs = 0;
-    let is_converged = |network: &mut GossipNetwork| {
-        (0..count).for_each(|agent| network.refresh_members(agent));
-        network.is_converged()
-    };
-    while !is_converged(&mut network) {
-        assert!(secs < 10, "the pool has not converged after {secs} s");
-        network.run_for(Duration::from_secs(1));
-        secs += 1;
+fn mass_join_converges() {
+    let mut network = GossipNetwork::large(1, site_size());
+    for agent in 1..network.agents.len() {
+        network.join(agent, if agent < SERVERS { 0 } else { agent % SERVERS });
+        network.run_for(Duration::from_millis(if agent < SERVERS { 100 } else { 2 }));
     }
+    check_convergence(&mut network, Now(0), (10.0, 15.0, 1_600));
+}
+
+#[test]
+#[ignore = "slow"]
+fn mass_failure_reaches_the_servers_first() {
+    let mut network = large_pool(site_size());
+    network.run_for(Duration::from_secs(4));
+    for agent in network.agents.iter_mut().skip(SERVERS).step_by(3) {
+        agent.state = ProcessState::PoweredOff;
+    }
+    let started = network.now;
+    network.sent_bytes = 0;
+    check_convergence(&mut network, started, (10.0, 15.0, 1_600));
+}
+
+#[test]
+fn address_of_a_replacement_gets_no_member_lists() {
+    let mut network = large_pool(20);
+    network.agents[9].state = ProcessState::PoweredOff;
+    let replacement = network.add_agent("new", 9);
+    network.join(replacement, 0);
     network.run_for(Duration::from_secs(20));
-    assert!(is_converged(&mut network));
-    assert_eq!(super::observed_failures(&network), []);
+    network.exchange_count = 0;
+    network.run_for(Duration::from_secs(30));
+    // Each agent syncs about once in that time.
+    assert!(network.exchange_count <= 28, "{}", network.exchange_count);
 }

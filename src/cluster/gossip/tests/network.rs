@@ -24,6 +24,8 @@ use crate::gossip::{GossipTiming, Keyring, PoolOptions};
 pub(super) struct GossipNetwork {
     pub(super) now: Now,
     pub(super) agents: Vec<VirtualAgent>,
+    /// The agents that have had each address, oldest first.
+    agents_by_address: BTreeMap<SocketAddr, Vec<usize>>,
     /// Pending events, ordered by time and sequence number.
     events: BTreeMap<(Now, u64), NetworkEvent>,
     event_count: u64,
@@ -36,6 +38,7 @@ pub(super) struct GossipNetwork {
     pub(super) udp_blocks: BTreeSet<(usize, usize)>,
     /// Number of TCP connections that were opened to carry gossip datagrams.
     pub(super) fallback_count: usize,
+    pub(super) exchange_count: usize,
     timing: GossipTiming,
     /// If set, member lists are updated only by [`GossipNetwork::refresh_members`]. Updating them
     /// after every event takes minutes in a large pool.
@@ -141,6 +144,7 @@ impl GossipNetwork {
         let mut network = Self {
             now: Now::default(),
             agents: Vec::new(),
+            agents_by_address: BTreeMap::new(),
             events: BTreeMap::new(),
             event_count: 0,
             rng: fastrand::Rng::with_seed(seed),
@@ -148,6 +152,7 @@ impl GossipNetwork {
             sent_bytes: 0,
             udp_blocks: BTreeSet::new(),
             fallback_count: 0,
+            exchange_count: 0,
             timing,
             is_large: false,
         };
@@ -157,7 +162,8 @@ impl GossipNetwork {
         network
     }
 
-    /// Creates a network of `count` agents whose member lists are refreshed only on request.
+    /// Creates a network of `count` agents whose member lists are refreshed only on request. Only the
+    /// first [`SERVERS`] are servers.
     pub(super) fn large(seed: u64, count: usize) -> Self {
         let mut network = Self::new(seed, 0);
         network.is_large = true;
@@ -195,13 +201,14 @@ impl GossipNetwork {
             history: Vec::new(),
         });
         let agent = self.agents.len() - 1;
+        self.agents_by_address.entry(address).or_default().push(agent);
         self.execute_actions(agent);
         agent
     }
 
     fn new_membership(&mut self, name: &NodeName, address: SocketAddr) -> Membership {
-        let tags =
-            [("role", "consul"), ("dc", "dc1"), ("id", &format!("id of {name} at {address}"))];
+        let role = if self.is_large && SERVERS <= self.agents.len() { "node" } else { "consul" };
+        let tags = [("role", role), ("dc", "dc1"), ("id", &format!("id of {name} at {address}"))];
         let options = PoolOptions {
             local_member: Member {
                 name: name.clone(),
@@ -516,6 +523,7 @@ impl GossipNetwork {
         records: Vec<MemberRecord>,
         purpose: ExchangePurpose,
     ) {
+        self.exchange_count += 1;
         let silence = |purpose| NetworkEvent::ExchangeFailed {
             to: by,
             purpose,
@@ -568,10 +576,8 @@ impl GossipNetwork {
 
     /// Returns the index of the agent at `address`, if agent `by` can reach it.
     fn reachable_agent(&self, by: usize, address: SocketAddr) -> Option<usize> {
-        let is_listening = |agent: &VirtualAgent| {
-            agent.address == address && agent.state != ProcessState::PoweredOff
-        };
-        let to = self.agents.iter().rposition(is_listening)?;
+        let is_listening = |agent: &&usize| self.agents[**agent].state != ProcessState::PoweredOff;
+        let to = *self.agents_by_address.get(&address)?.iter().rfind(is_listening)?;
         (self.agents[to].side == self.agents[by].side).then_some(to)
     }
 
@@ -593,3 +599,5 @@ fn encoded_size(records: &Vec<MemberRecord>) -> usize {
 
 /// Size of the IP and UDP headers.
 const HEADER_BYTES: usize = 28;
+
+pub(super) const SERVERS: usize = 3;

@@ -171,6 +171,13 @@ pub(in crate::gossip) async fn write_frame(
     frame: &StreamFrame,
     keyring: &Keyring,
 ) -> Result<(), FrameError> {
+    Ok(stream.write_all(&encode_frame(frame, keyring)?).await?)
+}
+
+pub(in crate::gossip) fn encode_frame(
+    frame: &StreamFrame,
+    keyring: &Keyring,
+) -> Result<Vec<u8>, FrameError> {
     let plain = rmp_serde::to_vec_named(frame)?;
     let is_secret = frame.keyring_operation.is_some() || frame.key_report.is_some();
     let encrypted =
@@ -184,7 +191,7 @@ pub(in crate::gossip) async fn write_frame(
     encoded.push(first);
     encoded.extend_from_slice(&length.to_be_bytes());
     encoded.extend_from_slice(&bytes);
-    Ok(stream.write_all(&encoded).await?)
+    Ok(encoded)
 }
 
 /// Decodes the frame at the start of `bytes` and encodes it again. Returns `None` if it is invalid.
