@@ -56,6 +56,8 @@ pub enum ProblemSource {
     Backups,
     /// A server cannot read its history of services.
     History,
+    /// A server refuses the connections of agents.
+    Connections,
 }
 
 impl ProblemSource {
@@ -82,6 +84,7 @@ impl ProblemSource {
             Self::Datacenters => "datacenters",
             Self::Backups => "backups",
             Self::History => "history",
+            Self::Connections => "connections",
         }
     }
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::model::limits::CONNECTIONS_REFUSED_MAX;
 use crate::supervise::LogThrottle;
@@ -25,6 +25,10 @@ pub struct ConnectionLimiter {
     /// since each still uses a file descriptor.
     refusal_permits: Arc<Semaphore>,
     warnings: LogThrottle,
+    /// Each connection beyond this number also needs a permit that another protocol may have taken.
+    shared: Option<(usize, Arc<Semaphore>)>,
+    /// The limit and the hint of the latest refusal.
+    last_refusal: watch::Sender<(usize, &'static str)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +86,22 @@ impl ConnectionLimiter {
             max,
             refusal_permits,
             warnings: LogThrottle::default(),
+            shared: None,
+            last_refusal: watch::Sender::default(),
         }
+    }
+
+    /// Lets the connections beyond the first `reserved` compete with those of other limiters.
+    #[must_use]
+    pub fn sharing(self, reserved: usize, permits: &Arc<Semaphore>) -> Self {
+        let refusal_permits = Arc::new(Semaphore::new(CONNECTIONS_REFUSED_MAX.min(reserved)));
+        Self { shared: Some((reserved, Arc::clone(permits))), refusal_permits, ..self }
+    }
+
+    /// Returns a watch on the limit that has caused the latest refusal, and on how to raise it.
+    #[must_use]
+    pub fn watch_refusals(&self) -> watch::Receiver<(usize, &'static str)> {
+        self.last_refusal.subscribe()
     }
 
     #[must_use]
@@ -107,20 +126,26 @@ impl ConnectionLimiter {
         let per_client_max = self.per_client_max();
         let mut open = self.lock();
         let peer_count = open.get(&peer).copied().unwrap_or(0);
-        let is_full = self.max <= self.count.load(Ordering::Relaxed);
+        let count = self.count.load(Ordering::Relaxed);
+        let shared = self.shared_permits_for(count + 1).map(Semaphore::try_acquire);
+        let is_full = self.max <= count || matches!(shared, Some(Err(_)));
         if is_full || 0 < per_client_max && per_client_max <= peer_count {
-            metrics::counter!(self.metrics.refused).increment(1);
+            let ConnectionMetrics { refused, subject, total_hint, per_client_hint, .. } =
+                self.metrics;
+            let (limit, hint) = if is_full {
+                (count, total_hint)
+            } else {
+                (per_client_max as usize, per_client_hint)
+            };
+            metrics::counter!(refused).increment(1);
+            self.last_refusal.send_replace((limit, hint));
             if self.warnings.should_log() {
-                let (ConnectionMetrics { subject, total_hint, per_client_hint, .. }, client) =
-                    (self.metrics, peer.ip());
-                let (limit, hint) = if is_full {
-                    (self.max, total_hint)
-                } else {
-                    (per_client_max as usize, per_client_hint)
-                };
-                tracing::warn!(%client, limit, "refusing {subject}; {hint}");
+                tracing::warn!(client = %peer.ip(), limit, "refusing {subject}; {hint}");
             }
             return None;
+        }
+        if let Some(Ok(permit)) = shared {
+            permit.forget();
         }
         open.insert(peer, peer_count + 1);
         self.count.fetch_add(1, Ordering::Relaxed);
@@ -132,6 +157,12 @@ impl ConnectionLimiter {
     /// response. Returns `None` if too many such responses are already being sent.
     pub fn try_acquire_error_response_permit(&self) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.refusal_permits).try_acquire_owned().ok()
+    }
+
+    /// Returns the shared permits if the last of `count` connections needs one.
+    fn shared_permits_for(&self, count: usize) -> Option<&Semaphore> {
+        let (reserved, permits) = self.shared.as_ref()?;
+        (*reserved < count).then_some(permits)
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PeerAddress, u32>> {
@@ -148,7 +179,10 @@ impl Drop for ConnectionPermit {
                 open.remove(&self.peer);
             }
         }
-        self.limiter.count.fetch_sub(1, Ordering::Relaxed);
+        let count = self.limiter.count.fetch_sub(1, Ordering::Relaxed);
+        if let Some(permits) = self.limiter.shared_permits_for(count) {
+            permits.add_permits(1);
+        }
         metrics::gauge!(self.limiter.metrics.connections).decrement(1.0);
     }
 }

@@ -42,8 +42,8 @@ pub use self::liveness::{
 };
 pub use self::machines::admitted_members;
 pub use self::reconcile::{
-    find_absent_agents, plan_absent_agent_health, plan_marking_imports_stale,
-    plan_missing_serf_health, plan_orphaned_node_removal, reconcile,
+    affects_reconciliation, find_absent_agents, plan_absent_agent_health,
+    plan_marking_imports_stale, plan_missing_serf_health, plan_orphaned_node_removal, reconcile,
 };
 pub use self::replication::{plan_acl_replication, plan_global_token_cleanup};
 pub use self::servers::{

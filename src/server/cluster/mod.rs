@@ -36,6 +36,8 @@ mod disconnects;
 
 mod rpc_handler;
 
+mod rpc_limit;
+
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -45,12 +47,10 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::supervise::{TaskGroup, in_current_sim_process};
 use lictor_cluster::raft::RaftNode;
-use lictor_cluster::rpc::{
-    self, RPC_CONNECTION_METRICS, RpcClient, RpcClientOptions, RpcServerOptions, TcpDialer,
-};
+use lictor_cluster::rpc::{self, RpcClient, RpcClientOptions, RpcServerOptions, TcpDialer};
 use lictor_config::Config;
 use lictor_state::cluster::{PeerChange, Proposer as _, RpcHandler, RpcTransport};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -115,15 +115,12 @@ impl RpcEndpoint {
         ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
         raft: &RaftNode,
         external: &Arc<ExternalAccess>,
-        files: &OpenFileBudget,
+        limiter: Arc<ConnectionLimiter>,
         stop: &CancellationToken,
     ) -> (Arc<dyn RpcHandler>, RpcServerOptions) {
-        let per_client_max = config.limits.rpc_max_conns_per_client;
-        let limiter =
-            ConnectionLimiter::new(RPC_CONNECTION_METRICS, files.rpc_connections, per_client_max);
         self.relay_handler.set_disk_unavailable_signal(raft.subscribe_should_redirect_clients());
         let options = RpcServerOptions {
-            limiter: Arc::new(limiter),
+            limiter,
             on_disconnect: self.on_disconnect.clone(),
             http: Some(self.relay_handler.clone()),
             enrolment: None,
@@ -164,6 +161,8 @@ pub(crate) struct ClusterService {
     /// It runs only on the leader.
     pub(crate) liveness: Arc<LivenessMonitor>,
     pub(crate) external: Arc<ExternalAccess>,
+    /// The permits for which RPC and HTTP connections compete.
+    pub(crate) shared_connections: Arc<Semaphore>,
     rpc_limiter: Option<Arc<ConnectionLimiter>>,
     backend: CatalogBackend,
     tasks: JoinSet<()>,
@@ -250,12 +249,19 @@ impl ClusterService {
         Arc::make_mut(&mut member.tags).set(ClusterTag::KEY, tag);
         let lan_pool =
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
-        let liveness = LivenessMonitor::new(context, &lan_pool, &endpoint);
+        let liveness = LivenessMonitor::new(context, &lan_pool, &endpoint, files);
         let external = ExternalAccess::new(context, &endpoint, files.checks);
-        let mut rpc_limiter = None;
+        let (mut rpc_limiter, shared_connections) =
+            (None, Arc::new(Semaphore::new(files.shared_connections)));
         if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
+            let limiter = rpc_limit::start(
+                context,
+                files,
+                &shared_connections,
+                &mut TaskGroup(&mut tasks, &stop),
+            );
             let (handler, mut options) =
-                endpoint.build_rpc_server_handler(context, raft, &external, files, &stop);
+                endpoint.build_rpc_server_handler(context, raft, &external, limiter, &stop);
             rpc_limiter = Some(Arc::clone(&options.limiter));
             options.enrolment = CertificateIssuer::new(context, &lan_pool).map(|it| it as _);
             let serving = rpc::serve(listener, endpoint.dialer.tls, handler, options, stop.clone());
@@ -293,6 +299,7 @@ impl ClusterService {
             role,
             external,
             liveness,
+            shared_connections,
             rpc_limiter,
             backend,
             tasks,

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream};
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::cluster::autopilot::AutopilotConfig;
 use lictor_base::model::health::HealthStatus;
@@ -13,10 +14,12 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::GoDuration;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_cluster::leader;
+use lictor_cluster::gossip::pause_after_pass;
+use lictor_cluster::leader::{self, Verdicts};
 use lictor_cluster::raft::RaftNode;
 use lictor_config::Config;
 use lictor_state::catalog::reply::Topic;
+use lictor_state::catalog::state::NodeTable;
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::{Proposer, ReadConsistency};
 use lictor_state::publish::{TopicWaiter, ViewReader};
@@ -45,13 +48,19 @@ impl LeaderTask for LeaderDuties {
     async fn run(&self, term: &LeaderTerm) {
         let mut members = self.members.clone();
         let mut changed = register_member_node_waiter(&term.reader, &members);
+        let mut machines = term.reader.register_waiter(vec![Topic::Pki]);
         let mut verdicts = self.liveness.subscribe();
         // After a restart, the catalog is complete only once the log has been applied.
         _ = term.raft.read_barrier(ReadConsistency::Lease).await;
         let revisions = || term.reader.load().table_revisions();
         while term.is_current() {
-            self.sync_catalog_with_gossip_members(term).await;
+            let nodes = term.reader.load().node_table().clone();
+            let is_settled = self.sync_catalog_with_gossip_members(term).await;
             let known_removal = revisions().node_extinction;
+            let pause = pause_after_pass(members.members().len());
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
             let interval = if self.liveness.is_gossip_blocked() {
                 NEW_NODE_POLL_INTERVAL
             } else {
@@ -59,10 +68,11 @@ impl LeaderTask for LeaderDuties {
             };
             tokio::select! {
                 biased;
-                () = changed.changed() => {}
                 () = members.changed() => {
                     changed = register_member_node_waiter(&term.reader, &members);
                 }
+                () = wait_for_relevant_change(&term.reader, &mut changed, is_settled.then_some(nodes)) => {}
+                () = machines.changed() => {}
                 Ok(()) = verdicts.changed() => {}
                 () = tokio::time::sleep(interval) => {}
             }
@@ -87,8 +97,8 @@ impl LeaderDuties {
     }
 
     /// Registers pool members that are missing from the catalog, and updates the health of the
-    /// others.
-    async fn sync_catalog_with_gossip_members(&self, term: &LeaderTerm) {
+    /// others. Returns whether they were all up to date.
+    async fn sync_catalog_with_gossip_members(&self, term: &LeaderTerm) -> bool {
         let started = clock::monotonic();
         let view = term.reader.load_full();
         let autopilot = leader::plan_initial_autopilot_config(&view, &self.autopilot);
@@ -105,23 +115,38 @@ impl LeaderDuties {
         let tokens = self.build_token_maintenance_commands(&view);
         let stale_imports = commands_to_mark_imports_stale(&view);
         drop(view);
-        for command in autopilot.into_iter().chain(commands) {
-            let changes = serf_health_changes_in_command(&command);
-            // The earlier proposals may have waited through a partition or an election.
-            let is_outdated = changes.keys().any(|member| {
-                verdicts.get(member).is_some_and(|it| self.liveness.verdict(member) != Some(*it))
-            });
-            if !is_outdated && term.propose(command).await {
-                for (member, status) in changes {
-                    log_member_change(&member, status);
-                }
-            }
-        }
+        let is_settled = commands.is_empty();
+        // The commands start in order. After a mass change, many of them share a disk sync.
+        let concurrency =
+            commands.len().div_ceil(SEQUENTIAL_PROPOSALS).clamp(1, PROPOSALS_RUNNING_MAX);
+        let propose = |command| self.propose_unless_outdated(term, command, &verdicts);
+        stream::iter(autopilot.into_iter().chain(commands))
+            .for_each_concurrent(concurrency, propose)
+            .await;
         for command in forgotten.into_iter().chain(tokens).chain(stale_imports) {
             term.propose(command).await;
         }
         let elapsed_ms = (clock::monotonic() - started).as_secs_f64() * 1_000.0;
         metrics::histogram!("consul.leader.reconcile").record(elapsed_ms);
+        is_settled
+    }
+
+    async fn propose_unless_outdated(
+        &self,
+        term: &LeaderTerm,
+        command: Command,
+        verdicts: &Verdicts,
+    ) {
+        let changes = serf_health_changes_in_command(&command);
+        // The earlier proposals may have waited through a partition or an election.
+        let is_outdated = changes.keys().any(|member| {
+            verdicts.get(member).is_some_and(|it| self.liveness.verdict(member) != Some(*it))
+        });
+        if !is_outdated && term.propose(command).await {
+            for (member, status) in changes {
+                log_member_change(&member, status);
+            }
+        }
     }
 
     /// Returns the commands that delete expired tokens and create the initial management token.
@@ -132,6 +157,23 @@ impl LeaderDuties {
         let initial = initial
             .and_then(|(secret, id)| leader::plan_initial_management_token(view, secret, id, now));
         leader::plan_expired_token_deletion(view, now).into_iter().chain(initial).collect()
+    }
+}
+
+/// Waits for a change of a member's node that may need a reconciliation. Without the `reconciled`
+/// version of the nodes, any change may.
+async fn wait_for_relevant_change(
+    reader: &ViewReader,
+    waiter: &mut TopicWaiter,
+    mut reconciled: Option<NodeTable>,
+) {
+    loop {
+        waiter.changed().await;
+        let nodes = reader.load().node_table().clone();
+        if reconciled.is_none_or(|it| leader::affects_reconciliation(&it, &nodes)) {
+            return;
+        }
+        reconciled = Some(nodes);
     }
 }
 
@@ -183,6 +225,11 @@ fn log_member_change(member: &NodeName, status: HealthStatus) {
         tracing::info!(member, "member joined, marking health alive");
     }
 }
+
+/// Up to this many commands of one pass wait for each other.
+const SEQUENTIAL_PROPOSALS: usize = 16;
+
+const PROPOSALS_RUNNING_MAX: usize = 128;
 
 /// While gossip is blocked, no change of the members announces a new node.
 const NEW_NODE_POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -15,6 +15,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_cluster::gossip::pause_after_pass;
 use lictor_cluster::leader::{
     LivenessJudge, LivenessPlan, LivenessTimeouts, NodeLiveness, NodeSources, Verdicts,
 };
@@ -29,6 +30,7 @@ use crate::cluster::pool::PoolHandle;
 use crate::cluster::{ClusterContext, RpcEndpoint};
 use crate::diagnostics::reachability::describe_unreachable_members;
 use crate::leader::{LeaderTask, LeaderTerm};
+use crate::process::open_files::OpenFileBudget;
 
 pub(crate) struct LivenessMonitor {
     /// The leader loop sends the absent agents after each pass, which also wakes this task.
@@ -36,6 +38,7 @@ pub(crate) struct LivenessMonitor {
     /// The verdicts, with the Raft term in which they are valid.
     verdicts: watch::Sender<(u64, Verdicts)>,
     timeouts: LivenessTimeouts,
+    ping_sockets: usize,
     pool: PoolHandle,
     proposer: Arc<dyn Proposer>,
     transport: Arc<dyn RpcTransport>,
@@ -59,7 +62,10 @@ impl LeaderTask for LivenessMonitor {
 
     /// Runs a new judge until the term ends or the quorum is lost.
     async fn run(&self, term: &LeaderTerm) {
-        let (mut judge, mut probes) = (LivenessJudge::new(self.timeouts), RunningProbes::new());
+        let (mut judge, mut probes) = (
+            LivenessJudge::new(self.timeouts).with_sockets(self.ping_sockets),
+            RunningProbes::new(),
+        );
         let (mut pool, mut absent) = (self.pool.clone(), self.absent_agents.subscribe());
         let mut suspects = pool.watch_suspects();
         let mut failovers = term.reader.register_waiter(vec![Topic::Maintenance]);
@@ -81,10 +87,11 @@ impl LeaderTask for LivenessMonitor {
                 }));
             }
             self.start_probes(&plan, &cluster, &probes);
-            let delay = plan.next_poll.map(|delay| delay.saturating_sub(POLL_INTERVAL_MIN));
+            let pause = POLL_INTERVAL_MIN.max(pause_after_pass(pool.members().len()));
+            let delay = plan.next_poll.map(|delay| delay.saturating_sub(pause));
             self.publish(term.number, plan);
             let next_poll = async {
-                sleep(POLL_INTERVAL_MIN).await;
+                sleep(pause).await;
                 tokio::select! {
                     biased;
                     () = pool.changed() => {}
@@ -112,6 +119,7 @@ impl LivenessMonitor {
         ClusterContext { config, catalog, .. }: ClusterContext<'_>,
         pool: &PoolHandle,
         endpoint: &RpcEndpoint,
+        files: &OpenFileBudget,
     ) -> Arc<Self> {
         Arc::new(Self {
             absent_agents: watch::Sender::default(),
@@ -120,6 +128,8 @@ impl LivenessMonitor {
                 failure: config.settings.node_failure_timeout,
                 mass_failure_grace: config.settings.mass_failure_grace,
             },
+            // A running check rarely needs more than one of the three files that it reserves.
+            ping_sockets: files.checks.sockets_max,
             pool: pool.clone(),
             proposer: Arc::clone(&catalog.proposer),
             transport: Arc::clone(&endpoint.transport),
@@ -239,7 +249,6 @@ impl LivenessMonitor {
 const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
 const _: () = assert!(QUORUM_AGE_MAX.as_millis() < NODE_FAILURE_TIMEOUT_MIN.as_millis());
 
-/// Limits the work in a large pool, because each poll visits every member.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 const PROBE_TIMEOUT_MAX: Duration = Duration::from_secs(10);

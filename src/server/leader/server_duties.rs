@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use lictor_cluster::leader::{self, StagedRestoreReaper, TombstoneReaper};
 use lictor_cluster::raft::{RECOVERY_MARKER_FILE, RaftNode};
 use lictor_state::catalog::CommandLevel;
 use lictor_state::catalog::command::FailoverAction;
 use lictor_state::cluster::{Proposer as _, ReadConsistency};
-use lictor_state::publish::ViewReader;
+use lictor_state::publish::{TopicWaiter, ViewReader};
 use tokio::time::sleep;
 
 use crate::clock;
@@ -81,10 +82,10 @@ impl ServerDuties {
     /// Gives new members their `serfHealth` while gossip does not reach the leader.
     async fn introduce_members_to_leader(&self) {
         let (mut pool, mut leadership) = (self.members.clone(), self.raft.watch_leadership());
-        let mut changed = register_member_node_waiter(&self.reader, &pool);
         loop {
             let members = pool.members();
             let is_needed = find_leader_outside_gossip(&self.raft, &members).is_some();
+            let mut changed = is_needed.then(|| register_member_node_waiter(&self.reader, &pool));
             if is_needed {
                 let commands = leader::plan_missing_serf_health(&self.reader.load(), &members);
                 for command in commands {
@@ -93,9 +94,9 @@ impl ServerDuties {
             }
             tokio::select! {
                 biased;
-                () = pool.changed() => changed = register_member_node_waiter(&self.reader, &pool),
+                () = pool.changed() => {}
                 Ok(()) = leadership.changed() => {}
-                () = changed.changed(), if is_needed => {}
+                Some(()) = OptionFuture::from(changed.as_mut().map(TopicWaiter::changed)) => {}
                 () = sleep(leader::SAMPLE_INTERVAL) => {}
             }
         }

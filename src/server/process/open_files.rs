@@ -22,6 +22,9 @@ pub struct OpenFileBudget {
     pub dns_connections: usize,
     /// Inbound connections to the RPC port.
     pub rpc_connections: usize,
+    /// The connections that the numbers for HTTP and RPC both include, and that either protocol may use. A large
+    /// site needs them for its agents, and a site with many watches for HTTP.
+    pub shared_connections: usize,
     /// In-flight queries to recursors.
     pub forwarded_queries: usize,
     pub checks: CheckConcurrency,
@@ -53,13 +56,16 @@ impl OpenFileBudget {
         let rpc_files = (rest / 8).min(RPC_CONNECTIONS_MAX + CONNECTIONS_REFUSED_MAX);
         let checks_files = programs * FILES_PER_SCRIPT + others * FILES_PER_CHECK;
         let non_http_files = forwarded_queries + checks_files + dns_files + rpc_files;
+        let http_connections =
+            max_connections_for_descriptors(CONNECTIONS_REFUSED_MAX, rest - non_http_files);
+        let rpc_reserved = max_connections_for_descriptors(CONNECTIONS_REFUSED_MAX, rpc_files);
+        let shared_connections =
+            http_connections.saturating_sub(HTTP_RESERVED).min(RPC_CONNECTIONS_MAX - rpc_reserved);
         Self {
-            http_connections: max_connections_for_descriptors(
-                CONNECTIONS_REFUSED_MAX,
-                rest - non_http_files,
-            ),
+            http_connections,
             dns_connections: max_connections_for_descriptors(DNS_TCP_EVICTING_MAX, dns_files),
-            rpc_connections: max_connections_for_descriptors(CONNECTIONS_REFUSED_MAX, rpc_files),
+            rpc_connections: rpc_reserved + shared_connections,
+            shared_connections,
             forwarded_queries,
             checks: CheckConcurrency { scripts_max: programs, sockets_max: others },
         }
@@ -72,6 +78,9 @@ impl OpenFileBudget {
 fn max_connections_for_descriptors(closing: usize, files: usize) -> usize {
     files.saturating_sub(closing).max(files / 2)
 }
+
+/// The HTTP connections that agents cannot take, so that an operator can still reach the server.
+const HTTP_RESERVED: usize = 256;
 
 /// Descriptors reserved for the two on-disk databases: their table files, journals and lock files,
 /// and the files being rewritten.
@@ -100,9 +109,9 @@ mod tests {
         // scripts, network checks.
         let cases = [
             (256, [25, 7, 7, 7, 3, 7]),
-            (1_024, [300, 52, 52, 52, 26, 52]),
-            (4_096, [1_560, 400, 400, 232, 116, 232]),
-            (43_000, [27_866, 5_231, 5_231, 512, 128, 1_024]),
+            (1_024, [300, 52, 96, 52, 26, 52]),
+            (4_096, [1_560, 400, 1_704, 232, 116, 232]),
+            (43_000, [27_866, 5_231, 16_384, 512, 128, 1_024]),
             (1_048_576, [1_011_136, 16_384, 16_384, 512, 128, 1_024]),
         ];
         for (limit, expected) in cases {
@@ -113,6 +122,7 @@ mod tests {
             let shares = [http, dns, rpc, queries, checks.scripts_max, checks.sockets_max];
             assert_eq!(shares, expected, "{limit}");
             assert!(shares.iter().all(|share| 0 < *share), "{limit}: {shares:?}");
+            let rpc = rpc - files.shared_connections;
             let closing = http.min(CONNECTIONS_REFUSED_MAX)
                 + dns.min(DNS_TCP_EVICTING_MAX)
                 + rpc.min(CONNECTIONS_REFUSED_MAX);
@@ -122,6 +132,11 @@ mod tests {
                 DATABASE_FILES + PROCESS_FILES + http + dns + rpc + closing + queries + checks;
             assert!(u64::try_from(all).unwrap() <= limit, "{limit}: {all}");
         }
+    }
+
+    #[test]
+    fn ten_thousand_files_suffice_for_five_thousand_agents() {
+        assert!(5_100 < OpenFileBudget::from_limit(10_000).rpc_connections);
     }
 
     #[test]

@@ -141,7 +141,13 @@ async fn start_components(
         &shutdown.http,
     );
     let api = build_api_and_enable_relay(&config, &identity, services, &cluster.relay_handler);
-    let http_limiter = start_http(sockets.http, &config, &files, (api.clone(), &dns), group);
+    let http_limiter = start_http(
+        sockets.http,
+        &config,
+        limit_http(&config, &files, &cluster),
+        (api.clone(), &dns),
+        group,
+    );
     spawn_catalog_tasks(context, &cluster, &mut TaskGroup(group.0, &shutdown.leader));
     host.attach(&handle, &backend, group);
     wait_until_ready(&config, &agent, &catalog, &identity.node, &cluster.lan_pool).await;
@@ -342,20 +348,25 @@ fn build_api_and_enable_relay(
     api
 }
 
+fn limit_http(
+    config: &Config,
+    files: &OpenFileBudget,
+    cluster: &ClusterService,
+) -> ConnectionLimiter {
+    let (max, per_client_max) = (files.http_connections, config.limits.http_max_conns_per_client);
+    ConnectionLimiter::new(CONNECTION_METRICS, max, per_client_max)
+        .sharing(max - files.shared_connections, &cluster.shared_connections)
+}
+
 /// Serves the API on every listener.
 fn start_http(
     listeners: Vec<HttpListener>,
     config: &Config,
-    files: &OpenFileBudget,
+    limiter: ConnectionLimiter,
     (api, dns): (Arc<dyn HttpService>, &DnsServer),
     TaskGroup(tasks, stop): &mut TaskGroup<'_>,
 ) -> Arc<ConnectionLimiter> {
-    let per_client_max = config.limits.http_max_conns_per_client;
-    let http_limiter = Arc::new(ConnectionLimiter::new(
-        CONNECTION_METRICS,
-        files.http_connections,
-        per_client_max,
-    ));
+    let http_limiter = Arc::new(limiter);
     let context = HttpServerContext::new(api, &http_limiter, config.http.header_bytes_max, stop);
     for listener in listeners {
         tasks.spawn(in_current_sim_process(

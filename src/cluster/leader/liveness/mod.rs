@@ -44,6 +44,7 @@ pub struct LivenessJudge {
     next_contact_query: Now,
     /// Whether some server is too old to report its callers.
     may_miss_calls: bool,
+    pings_running_max: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -115,7 +116,15 @@ impl LivenessJudge {
             last_poll: None,
             may_miss_calls: false,
             next_contact_query: Now::default(),
+            pings_running_max: PINGS_RUNNING_DEFAULT,
         }
+    }
+
+    /// Lets up to `sockets` pings run at once. A verdict needs a ping, so this determines how fast a
+    /// mass failure leaves DNS.
+    #[must_use]
+    pub fn with_sockets(self, sockets: usize) -> Self {
+        Self { pings_running_max: sockets.max(PINGS_RUNNING_DEFAULT), ..self }
     }
 
     /// Updates the inquiries from the current `nodes`, and returns the verdicts and the next probes.
@@ -272,8 +281,11 @@ impl LivenessJudge {
         let running = self.inquiries.values().filter(|it| it.is_ping_running).count();
         let mut due: Vec<_> =
             self.inquiries.values_mut().filter(|it| it.is_ping_due(now)).collect();
-        due.sort_by_key(|inquiry| inquiry.ping_sent_at);
-        for inquiry in due.into_iter().take(PINGS_RUNNING_MAX.saturating_sub(running)) {
+        due.sort_by_key(|inquiry| (inquiry.has_failed_ping(), inquiry.ping_sent_at));
+        // Repeating a failed ping must leave sockets for those that a verdict still needs.
+        let needed = due.partition_point(|it| !it.has_failed_ping());
+        let limit = (running + needed).clamp(PINGS_RUNNING_DEFAULT, self.pings_running_max);
+        for inquiry in due.into_iter().take(limit.saturating_sub(running)) {
             (inquiry.ping_sent_at, inquiry.is_ping_running) = (Some(now), true);
             plan.pings
                 .extend(inquiry.node.gossip_address.map(|to| (inquiry.node.name.clone(), to)));
@@ -354,6 +366,10 @@ impl Inquiry {
         self.node.is_accused() && self.node.is_marked_failed
     }
 
+    fn has_failed_ping(&self) -> bool {
+        self.last_ping.is_some_and(|it| it != PingOutcome::Answered)
+    }
+
     fn is_ping_due(&self, now: Now) -> bool {
         let is_possible = self.node.gossip_address.is_some() && !self.is_ping_running;
         let is_due = self.ping_sent_at.is_none_or(|sent| PROBE_INTERVAL <= now.since(sent));
@@ -379,7 +395,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// A longer gap between two polls shows that the leader's process was paused.
 const PAUSE_MIN: Duration = Duration::from_millis(1_500);
 
-const PINGS_RUNNING_MAX: usize = 128;
+const PINGS_RUNNING_DEFAULT: usize = 128;
 
 /// The number of undisputed client agents that the leader probes while another one is in doubt.
 const WITNESSES: usize = 3;

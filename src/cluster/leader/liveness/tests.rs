@@ -90,6 +90,18 @@ impl Site {
 }
 
 #[test]
+fn only_the_pings_that_verdicts_need_use_all_sockets() {
+    let mut site = Site::new(900);
+    site.judge = LivenessJudge::new(TIMEOUTS).with_sockets(250);
+    site.cut_off(0..300, GossipOpinion::Suspect);
+    let pings = [100, 100, 300].map(|ms| {
+        site.run(ms);
+        site.plan.pings.len()
+    });
+    assert_eq!(pings, [250, 50 + WITNESSES, PINGS_RUNNING_DEFAULT]);
+}
+
+#[test]
 fn healthy_cluster_is_not_probed() {
     let LivenessPlan { pings, callers, next_poll, .. } = Site::new(5).plan;
     assert_eq!((pings.len(), callers.len(), next_poll), (0, 0, None));

@@ -16,8 +16,9 @@ use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, FailoverAction, NodeAttributes,
     Registration, Transaction,
 };
+use lictor_state::catalog::diff::diff_maps;
 use lictor_state::catalog::operation::{TxnOperation, TxnSubject};
-use lictor_state::catalog::state::NodeEntry;
+use lictor_state::catalog::state::{NodeEntry, NodeTable};
 use lictor_state::catalog::{Command, View};
 
 pub use crate::leader::reconcile::copies::plan_marking_imports_stale;
@@ -61,6 +62,20 @@ pub fn reconcile(
         }
     }
     commands
+}
+
+/// Returns whether a change of the nodes may need a reconciliation. The services and checks of a live
+/// agent do not.
+#[must_use]
+pub fn affects_reconciliation(before: &NodeTable, after: &NodeTable) -> bool {
+    diff_maps(before, after).any(|(_, old, new)| {
+        old.zip(new).is_none_or(|(old, new)| {
+            old.node != new.node
+                || new.is_marked_failed()
+                || old.serf_health() != new.serf_health()
+                || old.services.get(CONSUL_SERVICE) != new.services.get(CONSUL_SERVICE)
+        })
+    })
 }
 
 /// A restore may also have revived the standby, which must not take over until it is known to be alive.

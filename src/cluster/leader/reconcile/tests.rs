@@ -403,3 +403,31 @@ fn consul_service_follows_server_role() {
     Arc::make_mut(&mut demoted.tags).set("role", Some("node".to_owned()));
     check_reconcile(&mut catalog, &[demoted], &expect!["deregister s service consul"]);
 }
+
+#[test]
+fn services_and_checks_of_a_live_agent_need_no_reconciliation() {
+    let mut catalog = Catalog::default();
+    let changes = [
+        (r#""machine": {"address": "10.0.0.1"}"#, true),
+        (r#""checks": [{"id": "serfHealth", "status": "passing"}]"#, true),
+        (r#""service": {"id": "web", "name": "web"}"#, false),
+        (r#""checks": [{"id": "disk", "status": "critical"}]"#, false),
+        (r#""service": {"id": "consul", "name": "consul"}"#, true),
+        (r#""machine": {"address": "10.0.0.2"}"#, true),
+    ];
+    for (revision, (fields, expected)) in (2..).zip(changes) {
+        let before = catalog.node_table().clone();
+        let command = format!(r#"{{"op": "register", "node": "n1", {fields}}}"#);
+        apply::apply(
+            &mut catalog,
+            Revision(revision),
+            Now(0),
+            &serde_json::from_str(&command).unwrap(),
+        );
+        assert_eq!(
+            super::affects_reconciliation(&before, catalog.node_table()),
+            expected,
+            "{fields}"
+        );
+    }
+}
