@@ -1,284 +1,276 @@
-//! Simulates client agents, each with the same catalog cache that a real client agent uses.
+//! Runs the light agents. Each joins, registers, subscribes and prefetches over its own connections,
+//! with the delays of a real agent, but keeps only the revisions of the data that it receives.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use lictor_base::model::address::Address;
-use lictor_base::model::cluster::member::{Member, MemberStatus};
-use lictor_base::model::name::{Datacenter, NodeName, ServiceId, ServiceName};
-use lictor_base::model::principal::Principal;
-use lictor_base::model::service::Service;
-use lictor_base::model::time::Now;
-use lictor_cluster::gossip::{GossipPool, GossipTiming, Keyring, PoolOptions, PoolSockets};
-use lictor_cluster::remote::{
-    CatalogCache, CatalogCacheOptions, RemoteProposer, ServerRoute, SubscribeOutcome,
+use bytes::Bytes;
+use lictor_base::model::limits::{
+    PREFETCH_INSTANCES_DEFAULT, PREFETCH_PAUSE_MAX, SUBSCRIPTION_WAIT_MAX,
 };
+use lictor_base::model::principal::{Principal, RemotePrincipal, TokenSecret};
+use lictor_base::tls::{AgentConnection, AgentTls};
+use lictor_base::util::backoff::Backoff;
+use lictor_base::util::lock::lock;
+use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_cluster::rpc::{Dialer, RpcClient, RpcClientOptions};
-use lictor_state::catalog::command::{NodeAttributes, Registration};
-use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Command, ExcerptKey};
-use lictor_state::cluster::{Proposer as _, RpcMethod};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
-use tokio::sync::mpsc;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
-use tokio_util::sync::CancellationToken;
+use lictor_state::acl::Authorizer;
+use lictor_state::catalog::ExcerptKey;
+use lictor_state::cluster::{RpcCall, RpcMethod, RpcTransport as _};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep};
 
-use crate::io_error;
-use crate::server::BenchServer;
+use crate::BenchOptions;
+use crate::gossip::{LightPool, gossip_address};
+use crate::machine::{Machine, WEB};
+use crate::site::{TOKEN, address};
 
-pub(crate) struct AgentFleet {
-    /// Proposes the catalog writes on behalf of all agents.
-    writer: RemoteProposer,
-    /// The agents' gossip pools, which stop when dropped.
-    pools: Vec<GossipPool>,
-    tasks: JoinSet<()>,
-    /// Updates seen by the agents, as (agent index, highest port of the service, time).
-    update_receiver: mpsc::UnboundedReceiver<(usize, u16, Instant)>,
-    update_sender: mpsc::UnboundedSender<(usize, u16, Instant)>,
-    agents: usize,
+/// What all light agents share.
+pub(crate) struct Fleet {
+    pub(crate) options: BenchOptions,
+    pub(crate) pool: Arc<LightPool>,
+    pub(crate) tls: AgentTls,
+    pub(crate) tally: Mutex<Tally>,
 }
 
-impl AgentFleet {
-    /// Creates a fleet that has a writer but no agents yet.
-    pub(crate) fn new(server: &BenchServer) -> Self {
-        let mut tasks = JoinSet::new();
-        let cache = start_cache(server, "writer", Ipv4Addr::LOCALHOST, &mut tasks);
-        let leader_hold = Duration::from_secs(10);
-        let writer = RemoteProposer::new(cache, node_name("writer"), Vec::new, leader_hold);
-        let (update_sender, update_receiver) = mpsc::unbounded_channel();
-        Self { writer, pools: Vec::new(), tasks, update_receiver, update_sender, agents: 0 }
+#[derive(Default)]
+pub(crate) struct Tally {
+    pub(crate) join_bytes: u64,
+    pub(crate) registered: u16,
+    /// The agents that have completed their first prefetch, or were refused it.
+    pub(crate) prefetched: u16,
+    pub(crate) responses: usize,
+    /// Each update of `web` that an agent has received.
+    pub(crate) updates: Vec<Update>,
+}
+
+pub(crate) struct Update {
+    pub(crate) old_revision: u64,
+    pub(crate) revision: u64,
+    pub(crate) received: Instant,
+    pub(crate) bytes: usize,
+}
+
+pub(crate) struct LightAgent {
+    machine: Machine,
+    fleet: Arc<Fleet>,
+    client: RpcClient<MachineDialer>,
+    failovers: AtomicUsize,
+}
+
+#[derive(Serialize)]
+struct Request<'a> {
+    known: &'a [(ExcerptKey, u64)],
+    patience: Duration,
+    prefetch: Option<Value>,
+    is_compact: bool,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Response {
+    changed: Vec<(ExcerptKey, Bytes)>,
+    allows_burst: bool,
+    age: Option<Duration>,
+    prefetch: Option<Page>,
+    prefetch_pause: Duration,
+}
+
+#[derive(Deserialize)]
+struct Page {
+    revision: u64,
+    is_over_limit: bool,
+    next: Option<(String, String)>,
+}
+
+/// The progress of an agent's prefetch.
+#[derive(Default)]
+pub(crate) struct Prefetch {
+    known: u64,
+    /// The revision of the current pass, and the cursor of its next page.
+    pass: Option<(u64, (String, String))>,
+}
+
+impl LightAgent {
+    pub(crate) fn new(fleet: &Arc<Fleet>, machine: Machine) -> Self {
+        let local_addr = Some(gossip_address(machine));
+        let options = RpcClientOptions { local_addr, on_disconnect: Arc::new(|_| {}) };
+        let client = RpcClient::with_dialer(MachineDialer(machine, fleet.tls.clone()), options);
+        Self { machine, fleet: Arc::clone(fleet), client, failovers: AtomicUsize::new(0) }
     }
 
-    /// Registers the service's instances, each on its own node.
-    pub(crate) async fn register_instances(&self, instances: u16) -> io::Result<()> {
-        for number in 0..instances {
-            self.register_instance(number, 1).await?;
-        }
-        Ok(())
-    }
-
-    async fn register_instance(&self, number: u16, port: u16) -> io::Result<()> {
-        let [high, low] = number.to_be_bytes();
-        let address = Address::Ip(Ipv4Addr::new(10, 0, high, low).into());
-        let (tagged_addresses, meta) = (BTreeMap::new(), BTreeMap::new());
-        let node_info =
-            NodeAttributes { id: String::new(), address, tagged_addresses, meta, locality: None };
-        let service = Service {
-            port,
-            ..Service::new(ServiceId::new(SERVICE).map_err(io::Error::other)?, service_name())
+    pub(crate) async fn run(self) {
+        let Fleet { options, pool, tally, .. } = &*self.fleet;
+        let mut backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
+        let bytes = loop {
+            match pool.join(self.machine, options.legacy).await {
+                Some(bytes) => break bytes,
+                None => sleep(backoff.next_delay()).await,
+            }
         };
-        let registration = Registration {
-            node: node_name(&format!("web-{number}")),
-            node_info: Some(node_info),
-            service: Some(service),
-            checks: Vec::new(),
+        lock(tally).join_bytes += bytes;
+        let announce = async {
+            for _ in 0..2 {
+                pool.deliver_tags(self.machine);
+                sleep(Duration::from_secs(5)).await;
+            }
         };
-        let command = Command::Register(Box::new(registration));
-        let reply = self.writer.propose(&Principal::Agent, command).await;
-        match reply.map_err(io::Error::other)?.into_result() {
-            Ok(true) => Ok(()),
-            rejected => Err(io_error(format!("a registration was refused: {rejected:?}"))),
-        }
+        let register = async {
+            for slot in 0..options.instances {
+                let service = self.machine.service(slot, options.agents);
+                while self.write(self.machine.registration(&service, 0)).await.is_none() {}
+            }
+            lock(tally).registered += 1;
+        };
+        tokio::join!(announce, register, self.subscribe());
+        // A machine without power does not close its connections.
+        std::future::pending::<()>().await;
     }
 
-    /// Starts `agents` agents, of which the first `in_pool` join the gossip pool. Waits until all
-    /// have subscribed to the service and the leader has registered the pool members.
-    pub(crate) async fn start_agents(
-        &mut self,
-        server: &BenchServer,
-        agents: u16,
-        in_pool: u16,
-    ) -> io::Result<()> {
-        let mut started = Vec::new();
-        for number in 0..agents {
-            let node = format!("agent-{number}");
-            let [high, low] = number.to_be_bytes();
-            let address = Ipv4Addr::new(127, 1, high, low);
-            let cache = start_cache(server, &node, address, &mut self.tasks);
-            if number < in_pool {
-                self.pools.push(join_pool(server, &node, address, number).await?);
-            }
-            started.push((cache, node));
+    /// Returns the revision of the write, or `None` after a delay if it has failed.
+    pub(crate) async fn write(&self, command: Value) -> Option<u64> {
+        let principal = RemotePrincipal::from(&Principal::Token(TokenSecret::new(TOKEN)));
+        let body = encode_message(&json!({"principal": principal, "order": {"Write": command}}));
+        let response = self.call(RpcMethod::ClientRequest, body, Duration::from_secs(120)).await?;
+        let reply = decode_message::<Value>(&response).unwrap_or_default();
+        let revision = reply.pointer("/Ok/reply/Done").and_then(Value::as_u64);
+        if revision.is_none() {
+            sleep(RETRY_DELAY).await;
         }
-        for (number, (cache, node)) in started.into_iter().enumerate() {
-            let subscription = timeout(HANG_TIMEOUT, subscribe_to_service(&cache)).await;
-            if subscription != Ok(SubscribeOutcome::Cached) {
-                return Err(io_error(format!(
-                    "an agent cannot subscribe to the service: {subscription:?}"
-                )));
-            }
-            if number < usize::from(in_pool) {
-                let registered = timeout(HANG_TIMEOUT, wait_until_registered(&cache, &node)).await;
-                registered.map_err(|_| io_error(format!("{node} is not in the catalog")))?;
-            }
-            self.tasks.spawn(report_updates(cache, number, self.update_sender.clone()));
-        }
-        self.agents = usize::from(agents);
-        Ok(())
+        revision
     }
 
-    /// Changes an instance and returns the time until the last agent has seen the change.
-    pub(crate) async fn measure_propagation(&mut self, change: u16) -> io::Result<Duration> {
-        let port = change + 1;
-        let started = Instant::now();
-        self.register_instance(0, port).await?;
-        let (mut updated, mut last) = (BTreeSet::new(), started);
-        while updated.len() < self.agents {
-            let update_receiver = timeout(HANG_TIMEOUT, self.update_receiver.recv()).await;
-            let Ok(Some((agent, newest, at))) = update_receiver else {
-                return Err(io_error(format!("only {} agents received the change", updated.len())));
+    /// Downloads all prefetched services, and returns their size.
+    pub(crate) async fn measure_prefetch(&self) -> usize {
+        let (mut prefetch, mut bytes) = (Prefetch::default(), 0);
+        while prefetch.known == 0 {
+            if let Some((response, size)) = self.fetch(&[], Duration::ZERO, Some(&prefetch)).await {
+                bytes += size;
+                response.prefetch.into_iter().for_each(|page| prefetch.advance(page));
+            }
+        }
+        bytes
+    }
+
+    /// Follows the agent's own node, `web` and eight small services, until the machine loses power.
+    async fn subscribe(&self) {
+        let Fleet { options, pool, tally, .. } = &*self.fleet;
+        let small = (1..9).map(|slot| self.machine.service(slot, options.agents));
+        let keys = [WEB.to_owned()].into_iter().chain(small).map(|it| json!({"service": it}));
+        let keys = keys.chain([json!({"node": self.machine.name()})]);
+        let mut known: Vec<(ExcerptKey, u64)> =
+            keys.filter_map(|key| Some((serde_json::from_value(key).ok()?, 0))).collect();
+        let (mut prefetch, mut due) = (Prefetch::default(), Instant::now());
+        while pool.is_live(self.machine) {
+            let (patience, wanted) = match due.checked_duration_since(Instant::now()) {
+                Some(pause) => (pause, None),
+                None if prefetch.known == 0 || prefetch.pass.is_some() => {
+                    (Duration::ZERO, Some(&prefetch))
+                }
+                None => (SUBSCRIPTION_WAIT_MAX, Some(&prefetch)),
             };
-            if newest == port && updated.insert(agent) {
-                last = last.max(at);
+            let Some((response, _)) = self.fetch(&known, patience, wanted).await else { continue };
+            lock(tally).responses += 1;
+            for (index, (key, old)) in known.iter_mut().enumerate() {
+                let excerpt = response.changed.iter().find(|(changed, _)| changed == key);
+                let read = excerpt.and_then(|(_, it)| Some((read_revision(it)?, it.len())));
+                let Some((revision, bytes)) = read else { continue };
+                let (old_revision, received) = (std::mem::replace(old, revision), Instant::now());
+                if index == 0 {
+                    lock(tally).updates.push(Update { old_revision, revision, received, bytes });
+                }
+            }
+            if let Some(page) = response.prefetch {
+                let pause = match page {
+                    Page { is_over_limit: true, .. } => {
+                        Duration::from_millis(100) * options.agents.into()
+                    }
+                    Page { next: Some(_), .. } => Duration::ZERO,
+                    Page { .. } => {
+                        PREFETCH_PAUSE_MAX.min(Duration::from_millis(2) * options.agents.into())
+                    }
+                };
+                due = Instant::now() + pause.max(response.prefetch_pause);
+                lock(tally).prefetched += u16::from(prefetch.known == 0 && page.next.is_none());
+                prefetch.advance(page);
+            }
+            if response.age.is_some() {
+                self.fail_over().await;
+            } else if !response.allows_burst {
+                sleep(Duration::from_millis(20)).await;
             }
         }
-        Ok(last - started)
+    }
+
+    async fn fetch(
+        &self,
+        known: &[(ExcerptKey, u64)],
+        patience: Duration,
+        prefetch: Option<&Prefetch>,
+    ) -> Option<(Response, usize)> {
+        let is_compact = !self.fleet.options.legacy;
+        let prefetch = prefetch.map(|Prefetch { known, pass }| {
+            json!({
+                "rules": Authorizer::allow_all().node_and_service_rules(), "known": known,
+                "instances_max": if is_compact { PREFETCH_INSTANCES_DEFAULT } else { 10_000 },
+                "after": pass.as_ref().map(|(_, cursor)| cursor),
+            })
+        });
+        let request = encode_message(&Request { known, patience, prefetch, is_compact });
+        let body =
+            self.call(RpcMethod::Subscribe, request, patience + Duration::from_secs(3)).await?;
+        Some((decode_message(&body).ok()?, body.len()))
+    }
+
+    async fn call(&self, method: RpcMethod, body: Bytes, timeout: Duration) -> Option<Bytes> {
+        let server = address(self.machine.server(self.failovers.load(Ordering::Relaxed)), 8300);
+        let call = RpcCall { method, body, timeout, connect_timeout: Duration::from_secs(1) };
+        let response = self.client.call(server, call).await;
+        if response.is_err() {
+            self.fail_over().await;
+        }
+        response.ok()
+    }
+
+    async fn fail_over(&self) {
+        self.failovers.fetch_add(fastrand::usize(1..3), Ordering::Relaxed);
+        sleep(RETRY_DELAY).await;
     }
 }
 
-/// Dials from an agent's own source address, because the server limits connections per address.
-struct BoundDialer(Ipv4Addr);
+impl Prefetch {
+    fn advance(&mut self, page: Page) {
+        let revision = self.pass.take().map_or(page.revision, |(revision, _)| revision);
+        match page.next {
+            Some(cursor) => self.pass = Some((revision, cursor)),
+            None => self.known = revision,
+        }
+    }
+}
 
-impl Dialer for BoundDialer {
-    type Stream = TcpStream;
+/// Reads only the first field of an excerpt.
+fn read_revision(excerpt: &[u8]) -> Option<u64> {
+    decode_message(excerpt.get(1..)?.strip_prefix(b"\xa8revision")?).ok()
+}
+
+struct MachineDialer(Machine, AgentTls);
+
+impl Dialer for MachineDialer {
+    type Stream = AgentConnection;
     type RawStream = TcpStream;
 
-    async fn upgrade_tls(&self, stream: TcpStream, _: SocketAddr) -> io::Result<TcpStream> {
-        Ok(stream)
-    }
-
     async fn dial(&self, to: SocketAddr) -> io::Result<TcpStream> {
-        let socket = TcpSocket::new_v4()?;
-        socket.bind((self.0, 0).into())?;
-        let stream = socket.connect(to).await?;
-        stream.set_nodelay(true)?;
-        Ok(stream)
+        self.0.connect(to).await
+    }
+
+    async fn upgrade_tls(&self, stream: TcpStream, to: SocketAddr) -> io::Result<AgentConnection> {
+        self.1.connect_rpc(stream, to).await
     }
 }
 
-/// Starts an agent's catalog cache, with its own connection to the server.
-fn start_cache(
-    server: &BenchServer,
-    node: &str,
-    address: Ipv4Addr,
-    tasks: &mut JoinSet<()>,
-) -> CatalogCache {
-    let options = RpcClientOptions { local_addr: None, on_disconnect: Arc::new(|_| {}) };
-    let client = RpcClient::with_dialer(BoundDialer(address), options);
-    let route = ServerRoute::new(1);
-    route.set_servers(&[server.rpc]);
-    let options = CatalogCacheOptions {
-        method: RpcMethod::Subscribe,
-        pinned: vec![ExcerptKey::Node(node_name(node))],
-        file: None,
-        now: now(),
-    };
-    let cache = CatalogCache::new(Arc::new(client), route, options);
-    tasks.spawn(cache.clone().run(CancellationToken::new()));
-    cache
-}
-
-fn now() -> Now {
-    Now::default().after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-}
-
-/// Joins an agent to the server's gossip pool.
-async fn join_pool(
-    server: &BenchServer,
-    node: &str,
-    address: Ipv4Addr,
-    number: u16,
-) -> io::Result<GossipPool> {
-    let (tcp, udp) = loop {
-        let tcp = TcpListener::bind((address, 0)).await?;
-        // Retry if the same port is already in use for UDP.
-        if let Ok(udp) = UdpSocket::bind(tcp.local_addr()?).await {
-            break (tcp, udp);
-        }
-    };
-    let address: SocketAddr = tcp.local_addr()?;
-    let tags = [("role", "node"), ("dc", "dc1"), ("vsn", "2")];
-    let local = Member {
-        name: node_name(node),
-        address: address.ip(),
-        port: address.port(),
-        tags: Arc::new(tags.into_iter().collect()),
-        status: MemberStatus::Alive,
-    };
-    let options = PoolOptions {
-        local_member: local,
-        datacenter: Datacenter::new("dc1").map_err(io::Error::other)?,
-        allowed_networks: Vec::new(),
-        timing: GossipTiming::default(),
-        member_file: None,
-        has_coordinates: true,
-        keyring: Keyring::default(),
-        seed: number.into(),
-        generation: now().0,
-    };
-    let pool = GossipPool::start(&options, PoolSockets::new(udp, tcp), CancellationToken::new());
-    let pool = pool.map_err(io::Error::other)?;
-    let joined = pool.join(&[server.pool]).await;
-    match joined.errors.first() {
-        Some(reason) => Err(io_error(format!("{node} cannot join: {reason}"))),
-        None => Ok(pool),
-    }
-}
-
-/// Subscribes to the service, retrying on errors. The server may exceed the timeout while many
-/// agents are joining.
-async fn subscribe_to_service(cache: &CatalogCache) -> SubscribeOutcome {
-    loop {
-        if let Ok(subscription) = cache.subscribe(&ExcerptKey::Service(service_name())).await {
-            return subscription;
-        }
-    }
-}
-
-/// Waits until the leader has registered `node` in the catalog.
-async fn wait_until_registered(cache: &CatalogCache, node: &str) {
-    let reader = cache.reader();
-    let mut changed = reader.register_waiter(vec![Topic::Node(node_name(node))]);
-    while reader.load().node(node).is_none() {
-        changed.changed().await;
-    }
-}
-
-/// Sends an update to `update_sender` whenever the agent sees the service change.
-async fn report_updates(
-    cache: CatalogCache,
-    agent: usize,
-    update_sender: mpsc::UnboundedSender<(usize, u16, Instant)>,
-) {
-    let reader = cache.reader();
-    let mut changed = reader.register_waiter(vec![Topic::Service(service_name())]);
-    loop {
-        changed.changed().await;
-        let view = reader.load_full();
-        let instances =
-            view.service(SERVICE).into_iter().flat_map(|entry| entry.instances.values());
-        let newest = instances.map(|instance| instance.service.port).max().unwrap_or_default();
-        // The receiver is dropped when the benchmark ends.
-        let _ = update_sender.send((agent, newest, Instant::now()));
-    }
-}
-
-#[expect(clippy::expect_used, reason = "the benchmark only uses short names")]
-fn node_name(node: &str) -> NodeName {
-    NodeName::new(node).expect("a short name is valid")
-}
-
-#[expect(clippy::expect_used, reason = "the benchmark only uses short names")]
-fn service_name() -> ServiceName {
-    ServiceName::new(SERVICE).expect("a short name is valid")
-}
-
-/// The service that all agents subscribe to.
-const SERVICE: &str = "web";
-
-/// Timeout for every step of the benchmark.
-const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(250);

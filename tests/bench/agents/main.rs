@@ -1,67 +1,76 @@
-//! Benchmarks one real server against a thousand client agents simulated by a single process.
+//! Benchmarks a whole site on one machine: three servers, two client agents, and thousands of light
+//! agents that speak the same protocols from this process.
 //!
 //! ```text
-//! cargo bench --bench agents -- [--agents 1000] [--pool 0] [--instances 100] [--changes 20]
+//! cargo bench --bench agents -- [--agents 5000] [--secure] [--legacy] [--lictor PATH]
 //! ```
 //!
-//! Each agent has its own connection to the server and subscribes to one service, as it would after
-//! a DNS query for it. `--pool` sets how many agents also join the gossip pool. Gossip cost is
-//! quadratic in that number and all agents share one core, so the practical limit is a few hundred.
-//! The server runs on another core. Propagation time is therefore dominated by the agents, whereas
-//! a real agent has its own machine.
+//! It creates its own network namespace. All processes share the same cores, so the times are longer
+//! than those of a site in which each server has its own machine.
 //!
-//! Suggested reading order: `server`, `fleet`, then `measure` in this file.
+//! Suggested reading order: `events`, `site`, `fleet`, then `gossip`.
 
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
 #![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
 #![expect(clippy::cast_precision_loss, reason = "results are printed with only four digits")]
 
-mod server;
+mod events;
+
+mod site;
 
 #[path = "../dns/process.rs"]
+#[expect(dead_code, reason = "the other benchmarks use the rest")]
 mod process;
+
+mod machine;
 
 mod fleet;
 
-use std::io;
+mod gossip;
+
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::process::Command;
+use std::{env, io};
 
 use clap::Parser;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use tokio::time::{Instant, sleep};
+use lictor_base::platform::files::raise_open_file_limit;
 
-use crate::fleet::AgentFleet;
-use crate::server::BenchServer;
-
-/// Measures the load that many client agents put on one server.
-#[derive(Parser, Debug)]
+/// Measures a large site through its cold start, rest, a deploy, restarts and the loss of a third.
+#[derive(Parser, Clone, Debug)]
 #[command(name = "agents")]
+#[expect(clippy::struct_excessive_bools, reason = "these are independent flags")]
 struct BenchOptions {
-    /// Number of simulated agents
-    #[arg(long, default_value_t = 1_000)]
+    /// Number of light agents
+    #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u16).range(50..))]
     agents: u16,
-    /// Number of instances of the service that all agents subscribe to
-    #[arg(long, default_value_t = 100)]
+    /// Number of instances per light agent
+    #[arg(long, default_value_t = 10)]
     instances: u16,
-    /// Number of consecutive changes to the service
+    /// Duration of the rest and of the deploy
     #[arg(long, default_value_t = 20)]
-    changes: u16,
-    /// Idle seconds over which the server's CPU time is measured
-    #[arg(long, default_value_t = 30.0)]
-    rest: f64,
-    /// Number of agents that also join the gossip pool
-    #[arg(long, default_value_t = 0)]
-    pool: u16,
+    seconds: u32,
+    /// Seconds after which an event counts as unfinished
+    #[arg(long, default_value_t = 300)]
+    timeout: u64,
+    /// Use mutual TLS and ACLs
+    #[arg(long)]
+    secure: bool,
+    /// Let the light agents join and subscribe as version 0.17.0 does
+    #[arg(long)]
+    legacy: bool,
+    /// Fail if a count of bytes or calls exceeds its limit
+    #[arg(long)]
+    check: bool,
     /// The lictor binary; defaults to the one just built
     #[arg(long, value_name = "PATH", default_value = env!("CARGO_BIN_EXE_lictor"))]
     lictor: PathBuf,
-    /// CPU core for the server
-    #[arg(long, default_value_t = 0)]
-    server_core: usize,
-    /// CPU core for the agents
-    #[arg(long, default_value_t = 1)]
-    client_core: usize,
+    /// CPU cores for the real agents
+    #[arg(long, default_value = "0-1023")]
+    cores: String,
+    /// Set once the program runs in its own network namespace
+    #[arg(long, hide = true)]
+    isolated: bool,
     /// Passed by `cargo bench`; ignored
     #[arg(long, hide = true)]
     bench: bool,
@@ -69,66 +78,18 @@ struct BenchOptions {
 
 fn main() -> io::Result<()> {
     let options = BenchOptions::parse();
-    let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    if soft < hard {
-        setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
+    if !options.isolated {
+        let mut command = Command::new("unshare");
+        command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc"]);
+        command.args((!nix::unistd::geteuid().is_root()).then_some("--map-root-user"));
+        command.args(["sh", "-ec", r#"ip link set lo up; "$@" --isolated"#, "sh"]);
+        return Err(command.arg(env::current_exe()?).args(env::args_os().skip(1)).exec());
     }
-    process::pin_to_core(options.client_core)?;
+    let _ = raise_open_file_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(measure(&options))
-}
-
-async fn measure(options: &BenchOptions) -> io::Result<()> {
-    let server = BenchServer::start(options)?;
-    let mut fleet = AgentFleet::new(&server);
-    fleet.register_instances(options.instances).await?;
-    sleep(SETTLE_TIME).await;
-    let (alone_cpu, alone_kib) = measure_idle(&server, options).await;
-    let started = Instant::now();
-    fleet.start_agents(&server, options.agents, options.pool).await?;
-    println!(
-        "{} agents subscribed to the service in {:.1} s",
-        options.agents,
-        started.elapsed().as_secs_f64()
-    );
-    sleep(SETTLE_TIME).await;
-    let (cpu, kib) = measure_idle(&server, options).await;
-    println!("{:<44}{:>12}{:>12}", "the server", "alone", "with agents");
-    println!("{:<44}{:>12.1}{:>12.1}", "memory (MiB)", kib_to_mib(alone_kib), kib_to_mib(kib));
-    println!("{:<44}{alone_cpu:>12.2}{cpu:>12.2}", "CPU time at rest (ms per second)");
-    let mut times_ms = Vec::new();
-    for change in 1..=options.changes {
-        times_ms.push(fleet.measure_propagation(change).await?.as_secs_f64() * 1_000.0);
-        // Pause, because the server delays an update that closely follows the previous one.
-        sleep(CHANGE_INTERVAL).await;
-    }
-    times_ms.sort_by(f64::total_cmp);
-    let median = times_ms.get(times_ms.len() / 2).copied().unwrap_or(f64::NAN);
-    let worst = times_ms.last().copied().unwrap_or(f64::NAN);
-    println!(
-        "a change reaches the last agent after {median:.1} ms (median), {worst:.1} ms (worst)"
-    );
-    Ok(())
-}
-
-/// Returns the idle server's CPU time in milliseconds per second, and its resident memory in KiB.
-async fn measure_idle(server: &BenchServer, options: &BenchOptions) -> (f64, u64) {
-    let (started, before) = (Instant::now(), server.process.usage().cpu);
-    sleep(Duration::from_secs_f64(options.rest)).await;
-    let cpu_used = server.process.usage().cpu.saturating_sub(before);
-    let cpu_ms = cpu_used.as_secs_f64() * 1_000.0 / started.elapsed().as_secs_f64();
-    (cpu_ms, server.process.resident_kib())
-}
-
-fn kib_to_mib(kib: u64) -> f64 {
-    kib as f64 / 1024.0
+    runtime.block_on(events::measure(options))
 }
 
 fn io_error(message: impl Into<String>) -> io::Error {
     io::Error::other(message.into())
 }
-
-/// Time for the server to finish its background work after startup or joins.
-const SETTLE_TIME: Duration = Duration::from_secs(5);
-
-const CHANGE_INTERVAL: Duration = Duration::from_secs(1);
