@@ -216,7 +216,10 @@ fn open_file_limits() -> Vec<(&'static str, String)> {
         ("HTTP connections with 20,000 files", format_count(many.http_connections)),
         ("DNS TCP connections with 1,024 files", format_count(few.dns_connections)),
         ("agent RPC connections with 1,024 files", format_count(few.rpc_connections)),
-("agent RPC connections with 10,000 files", format_count(OpenFileBudget::from_limit(10_000).rpc_connections)),
+        (
+            "agent RPC connections with 10,000 files",
+            format_count(OpenFileBudget::from_limit(10_000).rpc_connections),
+        ),
         ("upstream queries with 1,024 files", format_count(few.forwarded_queries)),
         ("script checks with 1,024 files", format_count(few.checks.scripts_max)),
         ("other checks with 1,024 files", format_count(few.checks.sockets_max)),

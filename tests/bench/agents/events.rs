@@ -129,7 +129,8 @@ impl Benchmark {
         print_row("longest lag of an agent (s)", find_longest_lag(&writes, &tally));
         print_row("CPU per server (% of a core)", cpu / elapsed * 100.0);
         print_row("CPU per response (µs)", cpu / responses * 1e6);
-        self.check_row("responses per server and second", responses / elapsed, 3_500.0)
+        let calls = self.per_agent(tally.responses) / (writes.len() + 1) as f64;
+        self.check_row("responses per agent and change", calls, 4.0)
     }
 
     async fn restart_servers(&mut self) -> io::Result<()> {

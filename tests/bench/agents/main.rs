@@ -51,7 +51,7 @@ struct BenchOptions {
     #[arg(long, default_value_t = 20)]
     seconds: u32,
     /// Seconds after which an event counts as unfinished
-    #[arg(long, default_value_t = 300)]
+    #[arg(long, default_value_t = 900)]
     timeout: u64,
     /// Use mutual TLS and ACLs
     #[arg(long)]

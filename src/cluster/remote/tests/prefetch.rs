@@ -345,7 +345,7 @@ async fn smallest_services_are_kept_above_the_limit() {
         wait_for_updates().await;
         assert!(cluster.call_count() - calls <= 2, "the agent has fetched everything again");
         let catalog = cluster.catalog.lock().unwrap();
-        let (mut services, mut total) = (Vec::from_iter(catalog.services()), 0);
+        let (mut services, mut total) = (catalog.services().collect::<Vec<_>>(), 0);
         services.sort_by_key(|it| it.instances.len());
         for service in services {
             total += service.instances.len();
