@@ -71,8 +71,12 @@ impl ResponsePacer {
 }
 
 fn count_tokens(work: Duration, interval: Duration) -> u32 {
-    u32::try_from(work.as_nanos() * TIME_PER_WORK / interval.as_nanos()).unwrap_or(u32::MAX)
+    u32::try_from(work.min(WORK_MAX).as_nanos() * TIME_PER_WORK / interval.as_nanos())
+        .unwrap_or(u32::MAX)
 }
+
+/// A longer time probably includes a pause of the process, which must not stall a lone agent.
+const WORK_MAX: Duration = Duration::from_millis(25);
 
 /// Building changes takes at most an eighth of one thread's time, and so does building pages.
 const TIME_PER_WORK: u128 = 8;

@@ -85,7 +85,7 @@ impl PrefetchState {
             Self::Unsupported => "the server's version does not support it",
         };
         Some(format!(
-            "Services are not prefetched, because {reason}. During an outage, the missing ones resolve only if they were queried before."
+            "Services are not prefetched in full, because {reason}. During an outage, the missing ones resolve only if they were queried before."
         ))
     }
 }
