@@ -35,12 +35,29 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     ("cluster", &["model", "acl", "catalog", "publish"]),
     ("tls", &["model", "supervise", "network"]),
     ("outbound", &["model"]),
-    ("rpc", &["model", "supervise", "accept", "network", "cluster", "tls", "outbound", "platform"]),
+    ("raft_threads", &["platform", "cluster"]),
+    (
+        "rpc",
+        &[
+            "model",
+            "supervise",
+            "accept",
+            "network",
+            "cluster",
+            "tls",
+            "outbound",
+            "platform",
+            "raft_threads",
+        ],
+    ),
     ("gossip", &["model", "supervise", "durable", "accept", "outbound"]),
     ("signer", &["model", "zone", "catalog"]),
     ("responder", &["model", "acl", "zone", "catalog"]),
     ("forward", &["model", "platform", "supervise", "problems", "zone", "responder"]),
-    ("raft", &["model", "supervise", "platform", "acl", "catalog", "publish", "cluster"]),
+    (
+        "raft",
+        &["raft_threads", "model", "supervise", "platform", "acl", "catalog", "publish", "cluster"],
+    ),
     ("remote", &["model", "supervise", "durable", "acl", "catalog", "publish", "cluster"]),
     ("leader", &["model", "acl", "catalog", "cluster"]),
     (
@@ -82,6 +99,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
     (
         "server",
         &[
+            "raft_threads",
             "model",
             "http_client",
             "supervise",

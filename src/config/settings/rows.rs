@@ -238,8 +238,8 @@ settings! {
         "dns_config.enable_browsing": Bool, "`true`", Reload;
         /// service metadata keys to publish through DNS-SD; `*` means all
         "dns_config.browsing_meta": Texts, "none", Reload;
-        /// a client agent [prefetches](dns-names.md#client-agents) all services if there are at
-        /// most this many instances; 0 disables prefetching
+        /// maximum number of instances that a client agent [prefetches](dns-names.md#client-agents);
+        /// 0 disables prefetching
         "dns_config.prefetch_limit": Integer, "100000", Reload;
         /// networks allowed to query DNS
         "dns_config.allow_clients": Texts, "all", Reload;

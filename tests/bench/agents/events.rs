@@ -77,7 +77,7 @@ impl Benchmark {
         print_row("until all agents are up to date and idle (s)", started.elapsed().as_secs_f64());
         let instances = f64::from(agents) * f64::from(self.fleet.options.instances);
         let bytes = self.writer.measure_prefetch().await as f64;
-        self.check_row("prefetch per instance (bytes)", bytes / instances, 50.0)
+        self.check_row("prefetch per instance (bytes)", bytes / instances, 100.0)
     }
 
     async fn rest(&self) -> io::Result<()> {

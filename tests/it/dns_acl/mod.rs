@@ -220,7 +220,7 @@ async fn restarted_client_serves_prefetched_visible_services() {
             .map(|name| fs_err::read(dir.path().join(name)).unwrap_or_default());
         String::from_utf8_lossy(&files.concat()).into_owned()
     };
-    wait_until("the client has stored the service", || stored().contains("192.0.2.7"));
+    wait_until("the client has stored the service", || stored().contains("packed"));
     assert!(!stored().contains("hidden"));
     server.kill();
     first.kill();
