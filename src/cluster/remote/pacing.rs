@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use lictor_base::model::limits::PREFETCH_PAUSE_MAX;
 use lictor_base::supervise::Throttle;
 use lictor_base::util::rate::TokenBucket;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -66,7 +67,8 @@ impl ResponsePacer {
     /// Counts a page of prefetched services, and returns the pause before the agent's next one.
     pub(super) fn record_page(&self, bytes: usize, work: Duration) -> Duration {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        self.prefetched_bytes.reserve(bytes.max(count_tokens(work, BYTE_INTERVAL)), PAGE_PAUSE_MAX)
+        self.prefetched_bytes
+            .reserve(bytes.max(count_tokens(work, BYTE_INTERVAL)), PREFETCH_PAUSE_MAX)
     }
 }
 
@@ -96,12 +98,10 @@ const TURN_WAIT_MAX: Duration = Duration::from_millis(250);
 
 const RESERVED_TURNS_MAX: u32 = 64;
 
-/// A server sends 20 MB of prefetched services per second.
+/// A server sends 20 MB of prefetched services per second, unless the pauses reach their maximum.
 const PREFETCHED_BYTES: TokenBucket = TokenBucket::new(BYTE_INTERVAL, 20_000_000);
 
 const BYTE_INTERVAL: Duration = Duration::from_nanos(50);
-
-const PAGE_PAUSE_MAX: Duration = Duration::from_secs(60);
 
 #[cfg(test)]
 mod tests {
