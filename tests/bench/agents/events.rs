@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lictor_base::util::lock::lock;
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
@@ -25,9 +26,9 @@ struct Benchmark {
     tasks: JoinSet<()>,
 }
 
-pub(crate) async fn measure(options: BenchOptions) -> io::Result<()> {
+pub(crate) async fn measure(options: BenchOptions, gossip: &Handle) -> io::Result<()> {
     let (site, mut tasks) = (Site::start_servers(&options)?, JoinSet::new());
-    let (pool, tls) = (LightPool::start(&mut tasks).await?, site.client_tls()?);
+    let (pool, tls) = (LightPool::start(gossip, &mut tasks)?, site.client_tls()?);
     let fleet = Arc::new(Fleet { options, pool, tls, tally: Mutex::default() });
     let writer = LightAgent::new(&fleet, Machine(u16::MAX));
     let mut bench = Benchmark { site, fleet, writer, changes: 0, tasks };

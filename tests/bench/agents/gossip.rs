@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
+use std::mem::MaybeUninit;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,11 +14,14 @@ use bytes::Bytes;
 use lictor_base::util::lock::lock;
 use lictor_cluster::gossip::LARGE_POOL_MIN;
 use lictor_cluster::remote::{decode_message, encode_message};
+use nix::libc::MSG_TRUNC;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, copy_buf, sink};
+use socket2::SockRef;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
+use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, interval, timeout};
 
 use crate::io_error;
@@ -38,11 +42,17 @@ pub(crate) struct LightPool {
 
 impl LightPool {
     /// The caller must be in a network namespace that has only loopback addresses.
-    pub(crate) async fn start(tasks: &mut JoinSet<()>) -> io::Result<Arc<Self>> {
-        let (wildcard, listener) =
-            (SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)), TcpSocket::new_v4()?);
+    ///
+    /// The pool answers on `runtime`, which must have no other work. A real agent answers a probe at
+    /// once, however busy the other agents are.
+    pub(crate) fn start(runtime: &Handle, tasks: &mut JoinSet<()>) -> io::Result<Arc<Self>> {
+        let (wildcard, _context) =
+            (SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)), runtime.enter());
+        let (listener, socket) = (TcpSocket::new_v4()?, std::net::UdpSocket::bind(wildcard)?);
         listener.bind(wildcard)?;
-        let (socket, streams) = (UdpSocket::bind(wildcard).await?, Semaphore::new(STREAMS_MAX));
+        socket.set_nonblocking(true)?;
+        SockRef::from(&socket).set_recv_buffer_size(1 << 22)?;
+        let (socket, streams) = (UdpSocket::from_std(socket)?, Semaphore::new(STREAMS_MAX));
         let pool = Arc::new(Self {
             socket,
             live: Mutex::default(),
@@ -114,7 +124,7 @@ impl LightPool {
             let exchange = async {
                 let mut stream = machine.connect(address(seed, 8301)).await?;
                 stream.write_all(&encode_frame(&frame)).await?;
-                copy_buf(&mut BufReader::with_capacity(1 << 16, stream), &mut sink()).await
+                discard_input(&stream).await
             };
             timeout(EXCHANGE_TIMEOUT, exchange).await.ok()?.ok().filter(|bytes| 0 < *bytes)
         };
@@ -207,9 +217,10 @@ impl LightPool {
                 let frame =
                     json!({"m": self.identity(machine), "d": "dc1", "r": records, "c": continues});
                 stream.write_all(&encode_frame(&frame)).await?;
+                yield_now().await;
             }
         }
-        copy_buf(&mut BufReader::new(stream), &mut sink()).await
+        discard_input(&stream).await
     }
 
     fn identity(&self, machine: Machine) -> Value {
@@ -230,6 +241,19 @@ impl LightPool {
 
 pub(crate) fn gossip_address(machine: Machine) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(machine.ip()), PORT)
+}
+
+/// Counts the bytes until the end of the stream. With `MSG_TRUNC`, the kernel does not copy them.
+async fn discard_input(stream: &TcpStream) -> io::Result<u64> {
+    let discard =
+        || SockRef::from(stream).recv_with_flags(&mut [MaybeUninit::uninit(); 1 << 14], MSG_TRUNC);
+    let mut total = 0;
+    loop {
+        match stream.async_io(Interest::READABLE, discard).await? {
+            0 => return Ok(total),
+            bytes => total += bytes as u64,
+        }
+    }
 }
 
 fn versioned_tags(machine: Machine) -> Value {

@@ -35,6 +35,7 @@ use std::{env, io};
 
 use clap::Parser;
 use lictor_base::platform::files::raise_open_file_limit;
+use tokio::runtime::Builder;
 
 /// Measures a large site through its cold start, rest, a deploy, restarts and the loss of a third.
 #[derive(Parser, Clone, Debug)]
@@ -76,6 +77,9 @@ struct BenchOptions {
     bench: bool,
 }
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> io::Result<()> {
     let options = BenchOptions::parse();
     if !options.isolated {
@@ -86,8 +90,9 @@ fn main() -> io::Result<()> {
         return Err(command.arg(env::current_exe()?).args(env::args_os().skip(1)).exec());
     }
     let _ = raise_open_file_limit();
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(events::measure(options))
+    let gossip = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let runtime = Builder::new_multi_thread().enable_all().build()?;
+    runtime.block_on(events::measure(options, gossip.handle()))
 }
 
 fn io_error(message: impl Into<String>) -> io::Error {
