@@ -164,9 +164,13 @@ async fn connect_and_handshake<D: Dialer>(
     match timeout(RPC_HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(stream)) => Ok(stream),
         Ok::<_, _>(Err::<_, HandshakeError>(error)) => {
-            let reason = error.to_string();
-            if reason == TOO_MANY_CONNECTIONS && limit_warning.should_log() {
-                tracing::warn!(server = %to, reason, "a server refused an RPC connection");
+            let mut reason = error.to_string();
+            if reason == TOO_MANY_CONNECTIONS {
+                // A server sends the same refusal at both of its limits.
+                reason.push_str(", or the server has reached its open file limit");
+                if limit_warning.should_log() {
+                    tracing::warn!(server = %to, reason, "a server refused an RPC connection");
+                }
             }
             Err(RpcConnectError { reason, is_refused: true })
         }

@@ -70,7 +70,8 @@ async fn connection_over_limit_is_refused_with_reason() {
         RpcHello::new(RpcLane::Log, None).client_handshake(&mut stream).await.unwrap();
         open.push(stream);
     }
-    let reason = "this address has too many open connections (limits.rpc_max_conns_per_client)";
+    let reason = "this address has too many open connections (limits.rpc_max_conns_per_client), \
+                  or the server has reached its open file limit";
     assert_eq!(server.request("echo").await, format!("cannot reach 10.0.0.1:8300: {reason}"));
     drop(open);
     assert_eq!(server.request("echo").await, "echo");
