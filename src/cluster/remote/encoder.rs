@@ -50,20 +50,14 @@ impl ExcerptEncoder {
             return encode_message(&build_global_token_excerpt(view, key));
         }
         let revision = view.revision_for_cache_key(key);
-        let encode = || {
-            let encoded = self.build(view, key, known, format).map(|it| encode_message(&it));
-            let refuse =
-                || encode_message(&Excerpt { revision, is_too_large: true, ..Excerpt::default() });
-            encoded.filter(|it| it.len() <= EXCERPTS_BYTES_MAX).unwrap_or_else(refuse)
+        let Some(service) = find_large_service(view, key) else {
+            return encode_or_refuse(Some(view.collect_for_client_cache(key, known)), revision);
         };
-        if find_large_service(view, key).is_none() {
-            return encode();
-        }
         let id = ([revision, known], key.clone(), format);
         if let Some(encoded) = lock(&self.shared).excerpts.get(&id) {
             return encoded.clone();
         }
-        let encoded = encode();
+        let encoded = encode_or_refuse(self.build(view, service, known, format), revision);
         let SharedExcerpts { excerpts, bytes } = &mut *lock(&self.shared);
         while (SHARED_BYTES_MAX < *bytes || SHARED_EXCERPTS_MAX <= excerpts.len())
             && let Some((_, oldest)) = excerpts.pop_first()
@@ -79,13 +73,11 @@ impl ExcerptEncoder {
     fn build(
         &self,
         view: &View,
-        key: &ExcerptKey,
+        service: &ServiceEntry,
         known: Revision,
         format: ExcerptFormat,
     ) -> Option<Excerpt> {
-        let Some(service) = find_large_service(view, key) else {
-            return Some(view.collect_for_client_cache(key, known));
-        };
+        let key = &ExcerptKey::Service(service.name.clone());
         if format == ExcerptFormat::Plain {
             let fits = service.instances.len() <= PLAIN_INSTANCES_MAX;
             return fits.then(|| view.collect_for_client_cache(key, known));
@@ -102,6 +94,12 @@ impl ExcerptEncoder {
             self.packs.build_update(view, service, known, PackKind::Subscription)?;
         Some(Excerpt { revision, packed, delta, ..Excerpt::default() })
     }
+}
+
+fn encode_or_refuse(excerpt: Option<Excerpt>, revision: Revision) -> Bytes {
+    let refuse = || encode_message(&Excerpt { revision, is_too_large: true, ..Excerpt::default() });
+    let encoded = excerpt.map(|it| encode_message(&it));
+    encoded.filter(|it| it.len() <= EXCERPTS_BYTES_MAX).unwrap_or_else(refuse)
 }
 
 fn find_large_service<'v>(view: &'v View, key: &ExcerptKey) -> Option<&'v Arc<ServiceEntry>> {

@@ -53,7 +53,7 @@ impl PackCache {
             return Some((None, delta));
         }
         let (key, revision) =
-            ((service.name.clone(), kind), service.revision.max(view.table_revisions().restored));
+            ((service.name.clone(), kind), view.service_revision(service.name.folded()));
         let cached = lock(&self.0).get(&key).cloned();
         if let Some((packed_at, packed)) = cached {
             if packed_at == revision {

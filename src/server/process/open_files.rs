@@ -22,8 +22,8 @@ pub struct OpenFileBudget {
     pub dns_connections: usize,
     /// Inbound connections to the RPC port.
     pub rpc_connections: usize,
-    /// The connections that the numbers for HTTP and RPC both include, and that either protocol may use. A large
-    /// site needs them for its agents, and a site with many watches for HTTP.
+    /// The connections that the numbers for HTTP and RPC both include, and that either protocol may
+    /// use. A large site needs them for its agents, and a site with many watches for HTTP.
     pub shared_connections: usize,
     /// In-flight queries to recursors.
     pub forwarded_queries: usize,
