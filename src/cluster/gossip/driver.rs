@@ -176,9 +176,16 @@ impl PoolDriver {
     /// Runs until `stop` is cancelled or the agent has left the pool.
     pub(in crate::gossip) async fn run(&mut self, stop: &CancellationToken) {
         let mut buffer = [0; GOSSIP_DATAGRAM_BYTES_MAX + 1];
+        let mut yielded_at = self.clock.now();
         loop {
             self.execute_membership_actions();
             self.resume_deferred_joins();
+            // During a mass failure, a datagram or a timer is always ready. The runtime would
+            // interrupt this task only after thousands of datagrams, which take a second.
+            if self.membership.is_large_pool() && TIME_SLICE <= self.clock.now().since(yielded_at) {
+                tokio::task::yield_now().await;
+                yielded_at = self.clock.now();
+            }
             tokio::select! {
                 // Poll the socket last, so that a flood of datagrams cannot starve the other
                 // branches.
@@ -467,6 +474,8 @@ const RIVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum time to wait for other members to acknowledge a leave.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
+
+const TIME_SLICE: Duration = Duration::from_millis(10);
 
 /// Maximum number of datagrams to process before handling other events.
 const DATAGRAM_BATCH_MAX: usize = 64;

@@ -48,6 +48,8 @@ impl MemberIdentity {
 }
 
 impl PartialEq for MemberIdentity {
+    // Each datagram causes several linear searches of the members.
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
         self.generation == other.generation
             && self.address == other.address

@@ -215,7 +215,7 @@ impl PoolDriver {
             return encoded.clone();
         }
         let mut records = self.membership.member_records_for_filter(&MemberFilter::All);
-        let expiry = now.after(pause_after_pass(records.len()));
+        let expiry = now.after(PASSES_PER_ENCODING * pause_after_pass(records.len()));
         records.retain(|it| it.identity.name != self.membership.identity().name);
         let frames = self.build_state_message(MemberFilter::All, records).into_frames();
         // Encoding into a `Vec` cannot fail.
@@ -246,6 +246,9 @@ pub(in crate::gossip) enum FrameResponse {
     /// The replies to a gossip datagram that arrived over TCP because UDP is blocked.
     Datagrams(StreamFrame),
 }
+
+/// Encoding the member list takes about as long as this many other passes over it.
+const PASSES_PER_ENCODING: u32 = 4;
 
 const METRICS: ConnectionMetrics = ConnectionMetrics {
     connections: "lictor.gossip.streams",
