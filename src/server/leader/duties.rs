@@ -118,7 +118,7 @@ impl LeaderDuties {
         let is_settled = commands.is_empty();
         // The commands start in order. After a mass change, many of them share a disk sync.
         let concurrency =
-            commands.len().div_ceil(SEQUENTIAL_PROPOSALS).clamp(1, PROPOSALS_RUNNING_MAX);
+            commands.len().saturating_sub(SEQUENTIAL_PROPOSALS).clamp(1, PROPOSALS_RUNNING_MAX);
         let propose = |command| self.propose_unless_outdated(term, command, &verdicts);
         stream::iter(autopilot.into_iter().chain(commands))
             .for_each_concurrent(concurrency, propose)
@@ -226,10 +226,10 @@ fn log_member_change(member: &NodeName, status: HealthStatus) {
     }
 }
 
-/// Up to this many commands of one pass wait for each other.
+/// In a pass with up to this many commands, each waits for the previous one.
 const SEQUENTIAL_PROPOSALS: usize = 16;
 
-const PROPOSALS_RUNNING_MAX: usize = 128;
+const PROPOSALS_RUNNING_MAX: usize = 256;
 
 /// While gossip is blocked, no change of the members announces a new node.
 const NEW_NODE_POLL_INTERVAL: Duration = Duration::from_secs(2);

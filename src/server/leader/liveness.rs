@@ -23,6 +23,7 @@ use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::{ClusterStatus, Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
 use tokio::sync::watch;
+use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::contacts::{AgentContacts, ContactAges};
@@ -103,7 +104,9 @@ impl LeaderTask for LivenessMonitor {
             };
             tokio::select! {
                 biased;
-                () = self.record_results(&mut probes, &mut judge) => {}
+                // A thousand pings would use up the task's budget in every turn. On a busy server, the
+                // next poll would then be so late that the judge discards its evidence.
+                () = unconstrained(self.record_results(&mut probes, &mut judge)) => {}
                 () = next_poll => {}
             }
         }
