@@ -3,20 +3,35 @@
 
 use std::time::Duration;
 
-use lictor_base::model::limits::PREFETCH_PAUSE_MAX;
+use lictor_base::model::limits::{PREFETCH_PAGE_BYTES, PREFETCH_PAUSE_MAX};
 use lictor_base::supervise::Throttle;
 use lictor_base::util::rate::TokenBucket;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 pub(super) struct ResponsePacer {
     unbatched: Throttle,
     turns: Throttle,
     /// Only the first calls in the queue reserve a turn, so that cancelled calls waste few.
     queue: Semaphore,
-    downloads: Semaphore,
+    /// The responses with whole services, which must not delay those with changes.
+    pub(super) downloads: BuildQueue,
+    pub(super) updates: BuildQueue,
     prefetched_bytes: Throttle,
+}
+
+/// Lets a few calls at a time build their responses. Thousands would otherwise fill the runtime's
+/// queue for seconds, and delay writes, gossip and the leader's verdicts.
+pub(super) struct BuildQueue(Semaphore);
+
+impl BuildQueue {
+    /// Waits for the earlier calls, and then lets the server's other tasks run.
+    pub(super) async fn wait(&self) -> Option<SemaphorePermit<'_>> {
+        let permit = self.0.acquire().await.ok();
+        yield_now().await;
+        permit
+    }
 }
 
 impl Default for ResponsePacer {
@@ -25,7 +40,8 @@ impl Default for ResponsePacer {
             unbatched: Throttle::new(UNBATCHED_RESPONSES),
             turns: Throttle::new(TURNS),
             queue: Semaphore::new(RESERVED_TURNS_MAX as usize),
-            downloads: Semaphore::new(1),
+            downloads: BuildQueue(Semaphore::new(DOWNLOADS_RUNNING_MAX)),
+            updates: BuildQueue(Semaphore::new(UPDATES_RUNNING_MAX)),
             prefetched_bytes: Throttle::new(PREFETCHED_BYTES),
         }
     }
@@ -41,17 +57,17 @@ impl ResponsePacer {
         }
     }
 
-    /// Waits until a call may collect whole services. Only one does so at a time, and only after the
-    /// server's other tasks have run, so that thousands of starting agents delay no write or probe.
-    pub(super) async fn wait_for_download(&self) -> Option<SemaphorePermit<'_>> {
-        let permit = self.downloads.acquire().await.ok();
-        yield_now().await;
-        permit
-    }
-
-    /// Returns whether agents must pause between their pages.
-    pub(super) fn is_prefetch_busy(&self) -> bool {
-        !self.record_page(0, Duration::ZERO).is_zero()
+    /// Returns the deadline for building a page of prefetched services, if the server is busy. A new agent
+    /// has not paused yet, so it gets only a single service, and the pause for a full page.
+    pub(super) fn start_page(&self, is_new: bool) -> Option<Instant> {
+        if self.record_page(0, Duration::ZERO).is_zero() {
+            return None;
+        }
+        if is_new {
+            self.record_page(PREFETCH_PAGE_BYTES, Duration::ZERO);
+            return Some(Instant::now());
+        }
+        Some(Instant::now() + BUSY_PAGE_WORK)
     }
 
     /// Counts a response, and returns whether the agent may call again without a pause.
@@ -77,11 +93,20 @@ fn count_tokens(work: Duration, interval: Duration) -> u32 {
         .unwrap_or(u32::MAX)
 }
 
+const DOWNLOADS_RUNNING_MAX: usize = 4;
+
+const UPDATES_RUNNING_MAX: usize = 16;
+
+/// This suffices for a page of existing packs. During a mass change, packing a whole page again takes
+/// far longer, and the result is soon outdated.
+const BUSY_PAGE_WORK: Duration = Duration::from_millis(1);
+
 /// A longer time probably includes a pause of the process, which must not stall a lone agent.
 const WORK_MAX: Duration = Duration::from_millis(25);
 
-/// Building changes takes at most an eighth of one thread's time, and so does building pages.
-const TIME_PER_WORK: u128 = 8;
+/// Beyond the bursts, and until the waits reach their maximum, changes and pages each get a quarter of
+/// one thread's time.
+const TIME_PER_WORK: u128 = 4;
 
 /// The responses that a server sends before its subscribers pause between calls: 1,000 a second.
 const UNBATCHED_RESPONSES: TokenBucket = TokenBucket::new(Duration::from_millis(1), 2_000);
@@ -106,7 +131,7 @@ const BYTE_INTERVAL: Duration = Duration::from_nanos(50);
 #[cfg(test)]
 mod tests {
     use futures_util::future::join_all;
-    use tokio::time::{Instant, timeout};
+    use tokio::time::timeout;
 
     use super::*;
 
@@ -122,5 +147,16 @@ mod tests {
         assert!(times[1_999] == 0 && (1_500..1_510).contains(&times[4_999]));
         timeout(Duration::from_millis(1), join_all((0..5_000).map(wait))).await.unwrap_err();
         assert!(wait(0).await < 1_600);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pages_are_shortened_only_while_the_server_is_busy() {
+        let (pacer, now) = (ResponsePacer::default(), Instant::now());
+        // The process was paused while it built this page.
+        assert_eq!(pacer.record_page(1_000, Duration::from_secs(60)), Duration::ZERO);
+        assert_eq!([true, false].map(|is_new| pacer.start_page(is_new)), [None, None]);
+        assert_eq!(pacer.record_page(1_000_000_000, Duration::ZERO), PREFETCH_PAUSE_MAX);
+        assert_eq!(pacer.start_page(true), Some(now));
+        assert_eq!(pacer.start_page(false), Some(now + BUSY_PAGE_WORK));
     }
 }

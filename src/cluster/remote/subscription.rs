@@ -6,8 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::{
-    CATCH_UP_TIMEOUT, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, PREFETCH_PAGE_BYTES, RPC_BODY_BYTES_MAX,
-    SUBSCRIPTION_WAIT_MAX,
+    CATCH_UP_TIMEOUT, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, RPC_BODY_BYTES_MAX, SUBSCRIPTION_WAIT_MAX,
 };
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::reply::Topic;
@@ -86,7 +85,13 @@ pub async fn handle_subscription(
         }));
     }
     wait_until_response_is_due(reader, &shared.pacer, &request, &status).await;
-    let _permit = if is_download(&request) { shared.pacer.wait_for_download().await } else { None };
+    let _permit = if is_download(&request) {
+        shared.pacer.downloads.wait().await
+    } else if has_changes(&reader.load(), &request) {
+        shared.pacer.updates.wait().await
+    } else {
+        None
+    };
     let format = match subscriber {
         SubscriberKind::RemoteDc => ExcerptFormat::GlobalTokens,
         SubscriberKind::LocalDc if request.is_compact => ExcerptFormat::Compact,
@@ -173,18 +178,16 @@ fn collect_changes(
     }
     let Some(prefetch) = &request.prefetch else { return response };
     let started = Instant::now();
-    // A new agent has not paused yet. It gets a single service, and a place in the queue.
     let is_new = request.is_compact && prefetch.known == Revision(0) && prefetch.after.is_none();
-    let withheld = if is_new && shared.pacer.is_prefetch_busy() { PREFETCH_PAGE_BYTES } else { 0 };
-    let page = shared.pages.build(view, prefetch, request.is_compact, withheld);
+    let deadline = shared.pacer.start_page(is_new);
+    let page = shared.pages.build(view, prefetch, request.is_compact, deadline);
     if RPC_BODY_BYTES_MAX / 8 * 7 < bytes + page.size_bytes() {
         // Both do not fit into one message. The agent's next call follows immediately.
         response.changed.clear();
     }
     // An older agent would ignore the pause, and use up the bandwidth of the others.
     if request.is_compact {
-        response.prefetch_pause =
-            shared.pacer.record_page(withheld + page.size_bytes(), started.elapsed());
+        response.prefetch_pause = shared.pacer.record_page(page.size_bytes(), started.elapsed());
     }
     SubscribeResponse { prefetch: Some(page), ..response }
 }

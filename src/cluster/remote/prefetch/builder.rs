@@ -10,6 +10,7 @@ use lictor_base::util::lock::lock;
 use lictor_state::acl::CatalogRules;
 use lictor_state::catalog::View;
 use lictor_state::catalog::state::ServiceEntry;
+use tokio::time::Instant;
 
 use crate::remote::message::encode_message;
 use crate::remote::pack::{PackCache, PackKind};
@@ -37,13 +38,13 @@ struct Selection {
 }
 
 impl PageBuilder {
-    /// Returns the next page, which ends `withheld_bytes` before it is full.
+    /// Returns the next page, which ends after a packed service once `deadline` has passed.
     pub(in crate::remote) fn build(
         &self,
         view: &View,
         request: &PrefetchRequest,
         is_compact: bool,
-        withheld_bytes: usize,
+        deadline: Option<Instant>,
     ) -> PrefetchPage {
         let Selection { revision, ref services, ref cutoff, checksum, .. } =
             *self.select(view, request);
@@ -52,9 +53,9 @@ impl PageBuilder {
             return PrefetchPage { is_over_limit: true, ..page };
         }
         page.cutoff.clone_from(cutoff);
-        // The server cannot tell whether a changed service was below the agent's cutoff.
+        // The server does not know whether a changed service was below the agent's cutoff.
         let base = if request.cutoff.is_some() { Revision(0) } else { request.known };
-        let (end, mut bytes) = (NodeName::new(END_OF_SERVICE).ok(), withheld_bytes);
+        let (end, mut bytes) = (NodeName::new(END_OF_SERVICE).ok(), 0);
         for (revision, service) in services {
             if *revision <= request.known && is_below(service, request.cutoff.as_ref()) {
                 continue;
@@ -70,7 +71,8 @@ impl PageBuilder {
             let packed = is_compact.then(|| self.pack_changes(view, service, base));
             let (change, last_node) = if let Some(change) = packed.flatten() {
                 bytes += change.size_bytes();
-                (change, end.clone().filter(|_| PREFETCH_PAGE_BYTES <= bytes))
+                let is_late = deadline.is_some_and(|it| it <= Instant::now());
+                (change, end.clone().filter(|_| is_late || PREFETCH_PAGE_BYTES <= bytes))
             } else {
                 let is_wanted = |node: &NodeName| {
                     sent_until < Some(node) && view.has_node_changed_since(node, base)
@@ -99,7 +101,7 @@ impl PageBuilder {
         known: Revision,
     ) -> Option<ServiceDelta> {
         let (packed, delta) = self.packs.build_update(view, service, known, PackKind::Prefetch)?;
-        let revision = service.revision.max(view.table_revisions().restored);
+        let revision = view.service_revision(service.name.folded());
         let patch = delta.as_ref().map(encode_message);
         let change =
             ServiceDelta { packed, patch, ..ServiceDelta::new(service.name.clone(), revision) };

@@ -50,6 +50,8 @@ pub enum PrefetchState {
     /// has not completed yet.
     #[default]
     Loading,
+    /// A busy server makes the agent pause during its first download.
+    Delayed,
     Complete,
     /// Prefetching is disabled in the configuration.
     Off,
@@ -66,7 +68,7 @@ impl PrefetchState {
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
-            Self::Loading => "loading",
+            Self::Loading | Self::Delayed => "loading",
             Self::Complete => "complete",
             Self::Off => "off",
             Self::TooManyInstances => "too_many_instances",
@@ -75,11 +77,12 @@ impl PrefetchState {
         }
     }
 
-    /// Returns a message for the operator if prefetching is enabled but not possible.
+    /// Returns a message for the operator if prefetching is enabled but incomplete.
     #[must_use]
     pub fn warning_message(self) -> Option<String> {
         let reason = match self {
             Self::Loading | Self::Complete | Self::Off => return None,
+            Self::Delayed => "the busy servers are still sending them",
             Self::TooManyInstances => "there are more instances than `dns_config.prefetch_limit`",
             Self::TooManyBytes => "they would take too much memory",
             Self::Unsupported => "the server's version does not support it",
@@ -213,6 +216,11 @@ impl Prefetcher {
             if has_changes {
                 self.due = Instant::now() + pause.max(delay_before_next_update(agent_count, bytes));
             }
+        } else if self.state == PrefetchState::Loading
+            && !is_incremental
+            && NOTICED_PAUSE_MIN <= pause
+        {
+            self.enter_state(PrefetchState::Delayed);
         }
         if has_changes { PrefetchChange::Page(page) } else { PrefetchChange::None }
     }
@@ -271,6 +279,9 @@ const DELAY_PER_CALL: Duration = Duration::from_millis(2);
 /// size in bytes times the number of agents. All agents together therefore receive at most about 32
 /// MiB per second.
 const DELAY_PER_BYTE: Duration = Duration::from_nanos(30);
+
+/// With shorter pauses, a download ends before an operator could read a notice about it.
+const NOTICED_PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Minimum delay before prefetching is tried again after an older server has refused it.
 const RETRY_MIN: Duration = Duration::from_secs(5);

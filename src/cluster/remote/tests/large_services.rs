@@ -91,8 +91,8 @@ async fn service_on_every_machine_is_cached_and_its_changes_are_small() {
     agent.assert_prefetched_all(&cluster);
 }
 
-#[tokio::test(start_paused = true)]
-async fn packed_services_span_several_pages() {
+/// Registers `s0` to `s7`, which fill more than one page.
+fn cluster_with_incompressible_services() -> Arc<FakeCluster> {
     let (cluster, mut rng) = (FakeCluster::new(), Rng::with_seed(1));
     for number in 0..8 {
         let tags: Vec<String> =
@@ -101,6 +101,27 @@ async fn packed_services_span_several_pages() {
             json!({"id": format!("s{number}"), "name": format!("s{number}"), "tags": tags});
         cluster.apply(json!({"op": "register", "node": "n1", "machine": {"address": "10.0.0.9"}, "service": service}));
     }
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn delayed_download_is_reported_and_includes_the_changes_meanwhile() {
+    let cluster = cluster_with_incompressible_services();
+    *cluster.prefetch_pause.lock().unwrap() = Duration::from_secs(10);
+    let agent = cluster.start_prefetching_agent(None, scope_with_limit(20)).await;
+    assert_eq!(agent.cache.prefetch_state(), PrefetchState::Delayed);
+    assert_eq!(["s0", "s7"].map(|it| agent.prefetched_nodes(it).len()), [1, 0]);
+    for service in ["db", "s0", "s7"] {
+        cluster.register("n2", service, "passing");
+    }
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(agent.cache.prefetch_state(), PrefetchState::Complete);
+    agent.assert_prefetched_all(&cluster);
+}
+
+#[tokio::test(start_paused = true)]
+async fn packed_services_span_several_pages() {
+    let cluster = cluster_with_incompressible_services();
     cluster
         .start_prefetching_agent(None, scope_with_limit(10))
         .await
@@ -120,4 +141,24 @@ async fn wrong_copy_is_replaced_after_a_delta() {
     cluster.register("n2", "web", "warning");
     wait_for_updates().await;
     agent.assert_has_current_web(&cluster);
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_tasks_run_between_the_responses_to_one_change() {
+    let (cluster, mut agents) = (cluster_with_instances(3), Vec::new());
+    for _ in 0..200 {
+        let agent = cluster.start_agent(None, Now(0));
+        agent.cache.subscribe(&service_key("web")).await.unwrap();
+        agents.push(agent);
+    }
+    wait_for_updates().await;
+    cluster.take_response_bytes();
+    cluster.register("n1", "web", "warning");
+    let mut turns_with_responses = 0;
+    for _ in 0..1_000 {
+        tokio::task::yield_now().await;
+        turns_with_responses += usize::from(0 < cluster.take_response_bytes());
+    }
+    assert!(10 < turns_with_responses, "{turns_with_responses}");
+    agents.iter().for_each(|it| it.assert_has_current_web(&cluster));
 }

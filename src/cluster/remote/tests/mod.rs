@@ -60,6 +60,8 @@ struct FakeCluster {
     ignores_prefetch: AtomicBool,
     /// Whether the servers simulate version 0.17.0, which has no compact responses.
     is_plain: AtomicBool,
+    /// The pause between prefetched pages that busy servers add.
+    prefetch_pause: Mutex<Duration>,
     response_bytes: AtomicUsize,
     request_bytes: AtomicUsize,
 }
@@ -109,6 +111,7 @@ impl FakeCluster {
             write_errors: Mutex::default(),
             ignores_prefetch: AtomicBool::new(false),
             is_plain: AtomicBool::new(false),
+            prefetch_pause: Mutex::default(),
             response_bytes: AtomicUsize::new(0),
             request_bytes: AtomicUsize::new(0),
         })
@@ -241,6 +244,7 @@ impl RpcTransport for FakeTransport {
                     self.0.response_bytes.fetch_add(bytes, Ordering::Relaxed);
                     let mut response: message::SubscribeResponse = decode_message(&answer?)?;
                     response.has_baseline.take_if(|_| is_older);
+                    response.prefetch_pause += *self.0.prefetch_pause.lock().unwrap();
                     Ok(encode_message(&response))
                 }
                 () = sleep(call.timeout) => panic!("the server did not respond in time"),
