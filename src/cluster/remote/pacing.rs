@@ -6,8 +6,7 @@ use std::time::Duration;
 use lictor_base::model::limits::{PREFETCH_PAGE_BYTES, PREFETCH_PAUSE_MAX};
 use lictor_base::supervise::Throttle;
 use lictor_base::util::rate::TokenBucket;
-use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::task::yield_now;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 pub(super) struct ResponsePacer {
@@ -21,27 +20,14 @@ pub(super) struct ResponsePacer {
     prefetched_bytes: Throttle,
 }
 
-/// Lets a few calls at a time build their responses. Thousands would otherwise fill the runtime's
-/// queue for seconds, and delay writes, gossip and the leader's verdicts.
-pub(super) struct BuildQueue(Semaphore);
-
-impl BuildQueue {
-    /// Waits for the earlier calls, and then lets the server's other tasks run.
-    pub(super) async fn wait(&self) -> Option<SemaphorePermit<'_>> {
-        let permit = self.0.acquire().await.ok();
-        yield_now().await;
-        permit
-    }
-}
-
 impl Default for ResponsePacer {
     fn default() -> Self {
         Self {
             unbatched: Throttle::new(UNBATCHED_RESPONSES),
             turns: Throttle::new(TURNS),
             queue: Semaphore::new(RESERVED_TURNS_MAX as usize),
-            downloads: BuildQueue(Semaphore::new(DOWNLOADS_RUNNING_MAX)),
-            updates: BuildQueue(Semaphore::new(UPDATES_RUNNING_MAX)),
+            downloads: BuildQueue::new(),
+            updates: BuildQueue::new(),
             prefetched_bytes: Throttle::new(PREFETCHED_BYTES),
         }
     }
@@ -75,27 +61,53 @@ impl ResponsePacer {
         self.unbatched.charge(u32::try_from(1 + keys / KEYS_PER_RESPONSE_COST).unwrap_or(u32::MAX))
     }
 
-    /// Delays the next turns if one has taken long, because its response was large or the cores are busy.
-    pub(super) fn record_turn(&self, work: Duration) {
-        self.turns.reserve(count_tokens(work, TURN_INTERVAL).saturating_sub(1), TURN_WAIT_MAX);
-    }
-
     /// Counts a page of prefetched services, and returns the pause before the agent's next one.
     pub(super) fn record_page(&self, bytes: usize, work: Duration) -> Duration {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        self.prefetched_bytes
-            .reserve(bytes.max(count_tokens(work, BYTE_INTERVAL)), PREFETCH_PAUSE_MAX)
+        self.prefetched_bytes.reserve(
+            bytes.max(count_tokens(work, BYTE_INTERVAL / TIME_PER_PAGE_WORK)),
+            PREFETCH_PAUSE_MAX,
+        )
     }
 }
 
-fn count_tokens(work: Duration, interval: Duration) -> u32 {
-    u32::try_from(work.min(WORK_MAX).as_nanos() * TIME_PER_WORK / interval.as_nanos())
-        .unwrap_or(u32::MAX)
+/// Limits the building of responses to half of one thread's time. After a mass change, it would
+/// otherwise occupy the runtime for seconds, and delay writes, gossip and the leader's verdicts.
+pub(super) struct BuildQueue {
+    work: Throttle,
+    /// The first of the waiting calls holds this permit.
+    head: Semaphore,
 }
 
-const DOWNLOADS_RUNNING_MAX: usize = 4;
+impl BuildQueue {
+    fn new() -> Self {
+        Self { work: Throttle::new(BUILD_TIME), head: Semaphore::new(1) }
+    }
 
-const UPDATES_RUNNING_MAX: usize = 16;
+    /// Runs `build` at once, or after the earlier calls if the time is used up.
+    pub(super) async fn run<T>(&self, build: impl FnOnce() -> T) -> T {
+        let is_busy = self.head.available_permits() == 0 || !self.charge(Duration::ZERO).is_zero();
+        let _permit = if is_busy { self.head.acquire().await.ok() } else { None };
+        if let Some(wait) = Some(self.charge(Duration::ZERO)).filter(|it| !it.is_zero()) {
+            sleep(wait).await;
+        }
+        let (started, built) = (Instant::now(), build());
+        self.charge(started.elapsed());
+        built
+    }
+
+    /// Returns the time until the next call may build.
+    fn charge(&self, work: Duration) -> Duration {
+        self.work.reserve(count_tokens(work, Duration::from_micros(1)), TURN_WAIT_MAX)
+    }
+}
+
+fn count_tokens(work: Duration, per_token: Duration) -> u32 {
+    u32::try_from(work.min(WORK_MAX).as_nanos() / per_token.as_nanos()).unwrap_or(u32::MAX)
+}
+
+/// A token is a microsecond of work.
+const BUILD_TIME: TokenBucket = TokenBucket::new(Duration::from_micros(2), 25_000);
 
 /// This suffices for a page of existing packs. During a mass change, packing a whole page again takes
 /// far longer, and the result is soon outdated.
@@ -104,9 +116,8 @@ const BUSY_PAGE_WORK: Duration = Duration::from_millis(1);
 /// A longer time probably includes a pause of the process, which must not stall a lone agent.
 const WORK_MAX: Duration = Duration::from_millis(25);
 
-/// Beyond the bursts, and until the waits reach their maximum, changes and pages each get a quarter of
-/// one thread's time.
-const TIME_PER_WORK: u128 = 4;
+/// Building pages gets an eighth of one thread's time, unless the pauses reach their maximum.
+const TIME_PER_PAGE_WORK: u32 = 8;
 
 /// The responses that a server sends before its subscribers pause between calls: 1,000 a second.
 const UNBATCHED_RESPONSES: TokenBucket = TokenBucket::new(Duration::from_millis(1), 2_000);
@@ -147,6 +158,16 @@ mod tests {
         assert!(times[1_999] == 0 && (1_500..1_510).contains(&times[4_999]));
         timeout(Duration::from_millis(1), join_all((0..5_000).map(wait))).await.unwrap_err();
         assert!(wait(0).await < 1_600);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn expensive_responses_are_built_in_order_with_pauses() {
+        let (queue, started) = (BuildQueue::new(), Instant::now());
+        let build = || {
+            queue.charge(Duration::from_millis(10));
+            started.elapsed().as_millis()
+        };
+        assert_eq!(join_all((0..6).map(|_| queue.run(build))).await, [0, 0, 0, 10, 30, 50]);
     }
 
     #[tokio::test(start_paused = true)]

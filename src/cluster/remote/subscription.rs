@@ -85,26 +85,28 @@ pub async fn handle_subscription(
         }));
     }
     wait_until_response_is_due(reader, &shared.pacer, &request, &status).await;
-    let _permit = if is_download(&request) {
-        shared.pacer.downloads.wait().await
-    } else if has_changes(&reader.load(), &request) {
-        shared.pacer.updates.wait().await
-    } else {
-        None
-    };
     let format = match subscriber {
         SubscriberKind::RemoteDc => ExcerptFormat::GlobalTokens,
         SubscriberKind::LocalDc if request.is_compact => ExcerptFormat::Compact,
         SubscriberKind::LocalDc => ExcerptFormat::Plain,
     };
-    let PublisherStatus { age, level, .. } = status();
-    Ok(encode_message(&SubscribeResponse {
-        age: Some(age).filter(|age| STALE_AGE_MIN <= *age),
-        level,
-        allows_burst: shared.pacer.record_response(request.known.len()),
-        has_baseline,
-        ..collect_changes(&reader.load(), shared, &request, format)
-    }))
+    let build = || {
+        let PublisherStatus { age, level, .. } = status();
+        encode_message(&SubscribeResponse {
+            age: Some(age).filter(|age| STALE_AGE_MIN <= *age),
+            level,
+            allows_burst: shared.pacer.record_response(request.known.len()),
+            has_baseline,
+            ..collect_changes(&reader.load(), shared, &request, format)
+        })
+    };
+    Ok(if is_download(&request) {
+        shared.pacer.downloads.run(build).await
+    } else if has_changes(&reader.load(), &request) {
+        shared.pacer.updates.run(build).await
+    } else {
+        build()
+    })
 }
 
 async fn wait_until_response_is_due(
@@ -161,7 +163,7 @@ fn collect_changes(
 ) -> SubscribeResponse {
     let mut response =
         SubscribeResponse { revision: view.revision(), ..SubscribeResponse::default() };
-    let (mut bytes, started) = (0, Instant::now());
+    let mut bytes = 0;
     for (key, known) in &request.known {
         if view.revision_for_cache_key(key) == *known {
             continue;
@@ -172,9 +174,6 @@ fn collect_changes(
         }
         bytes += excerpt.len();
         response.changed.push((key.clone(), excerpt));
-    }
-    if !request.wait.is_zero() {
-        shared.pacer.record_turn(started.elapsed());
     }
     let Some(prefetch) = &request.prefetch else { return response };
     let started = Instant::now();

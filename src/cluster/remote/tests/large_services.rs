@@ -142,23 +142,3 @@ async fn wrong_copy_is_replaced_after_a_delta() {
     wait_for_updates().await;
     agent.assert_has_current_web(&cluster);
 }
-
-#[tokio::test(start_paused = true)]
-async fn other_tasks_run_between_the_responses_to_one_change() {
-    let (cluster, mut agents) = (cluster_with_instances(3), Vec::new());
-    for _ in 0..200 {
-        let agent = cluster.start_agent(None, Now(0));
-        agent.cache.subscribe(&service_key("web")).await.unwrap();
-        agents.push(agent);
-    }
-    wait_for_updates().await;
-    cluster.take_response_bytes();
-    cluster.register("n1", "web", "warning");
-    let mut turns_with_responses = 0;
-    for _ in 0..1_000 {
-        tokio::task::yield_now().await;
-        turns_with_responses += usize::from(0 < cluster.take_response_bytes());
-    }
-    assert!(10 < turns_with_responses, "{turns_with_responses}");
-    agents.iter().for_each(|it| it.assert_has_current_web(&cluster));
-}
