@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, SOA};
+use hickory_proto::rr::rdata::{A, CNAME, SOA};
 use hickory_proto::rr::{Name, RData, Record};
 use hickory_proto::serialize::binary::BinEncodable;
 use lictor_base::util::lock::lock;
@@ -24,6 +24,8 @@ pub(in crate::forward) enum ScriptedAction {
     Answer,
     /// Responds with NXDOMAIN and an SOA whose negative TTL is one minute.
     NxDomain,
+    /// Responds with this rcode, a CNAME and an SOA.
+    DeadAlias(ResponseCode),
     /// Responds with this rcode, echoing the query's OPT record.
     Code(ResponseCode),
     /// Responds with this rcode and no OPT record.
@@ -258,6 +260,12 @@ pub(in crate::forward) fn build_reply(action: ScriptedAction, query: &Message) -
         }
         ScriptedAction::NxDomain => {
             message.metadata.response_code = ResponseCode::NXDomain;
+            message.add_authority(example_soa_record());
+        }
+        ScriptedAction::DeadAlias(code) => {
+            let target = CNAME(Name::from_ascii("target.example.").unwrap());
+            message.metadata.response_code = code;
+            message.add_answer(Record::from_rdata(name, 60, RData::CNAME(target)));
             message.add_authority(example_soa_record());
         }
         ScriptedAction::Code(code) => message.metadata.response_code = code,

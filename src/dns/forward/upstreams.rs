@@ -230,7 +230,7 @@ async fn query_recursors_in_order(
         let Some((candidate, result)) = finished else { break };
         match result {
             Ok(answer) if !candidate.is_fallback => return Ok((answer, None)),
-            Ok(answer) if is_negative_answer(&answer) => {
+            Ok(answer) if is_negative_answer(&answer, query.qtype) => {
                 negative = Some((answer, candidate.address));
             }
             Ok(answer) => {

@@ -72,6 +72,7 @@ struct CachedAnswer {
     generation: u64,
     /// The recursor that gave the answer, unless it is the preferred one.
     fallback: Option<SocketAddr>,
+    is_negative: bool,
     /// How long after `cached_at` the answer may be served without querying a recursor again.
     lifetime: Duration,
     /// The last time that the recursors failed to provide a new answer for this entry, if ever.
@@ -144,7 +145,7 @@ impl ForwardCache {
         now: Now,
     ) -> bool {
         let Some(CacheEntry::Answer(cached)) = self.entries.peek(query) else { return false };
-        !is_negative_answer(&cached.answer)
+        !cached.is_negative
             && self.trusted_since <= cached.generation
             && cached.fallback != Some(fallback)
             && cached.is_fresh_or_servable_stale(now)
@@ -175,6 +176,7 @@ impl ForwardCache {
             cached_at: now,
             generation: self.generation,
             fallback,
+            is_negative: is_negative_answer(answer, query.qtype),
             lifetime,
             failed_at: None,
             bytes,
@@ -220,14 +222,23 @@ impl CachedAnswer {
     }
 
     fn is_fresh_or_servable_stale(&self, now: Now) -> bool {
-        let is_doubtful = self.fallback.is_some() && is_negative_answer(&self.answer);
+        let is_doubtful = self.fallback.is_some() && self.is_negative;
         let stale_max = if is_doubtful { Duration::ZERO } else { FORWARD_STALE_MAX };
         now.since(self.cached_at) < self.lifetime.saturating_add(stale_max)
     }
 }
 
-pub(in crate::forward) fn is_negative_answer(answer: &UpstreamAnswer) -> bool {
+/// NXDOMAIN and NODATA can both follow a chain of CNAMEs (RFC 2308 §2.1 and §2.2). Without an SOA
+/// record, such a chain is only an incomplete positive answer.
+pub(in crate::forward) fn is_negative_answer(answer: &UpstreamAnswer, qtype: RecordType) -> bool {
+    let has_soa = answer.authorities.iter().any(|it| it.record_type() == RecordType::SOA);
     answer.answers.is_empty()
+        || answer.rcode == ResponseCode::NXDomain
+        || (has_soa && !has_requested_type(answer, qtype))
+}
+
+fn has_requested_type(answer: &UpstreamAnswer, qtype: RecordType) -> bool {
+    answer.answers.iter().any(|record| qtype.is_any() || record.record_type() == qtype)
 }
 
 impl Weighter<UpstreamQuery, CacheEntry> for EntryWeigher {
@@ -248,9 +259,7 @@ impl Weighter<UpstreamQuery, CacheEntry> for EntryWeigher {
 fn cache_lifetime(answer: &UpstreamAnswer, qtype: RecordType) -> Duration {
     let positive =
         answer.answers.iter().map(|record| clamped_ttl(record, FORWARD_TTL_MAX_SECS)).min();
-    let is_answered =
-        answer.answers.iter().any(|record| qtype.is_any() || record.record_type() == qtype);
-    let secs = if answer.rcode == ResponseCode::NoError && is_answered {
+    let secs = if answer.rcode == ResponseCode::NoError && has_requested_type(answer, qtype) {
         positive.unwrap_or_default()
     } else {
         // A negative answer lives as long as the negative TTL of its SOA record, so without an SOA

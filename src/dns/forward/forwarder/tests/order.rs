@@ -16,7 +16,7 @@ use crate::forward::clock::MonotonicClock;
 use crate::forward::forwarder::{Forwarder, ForwarderOptions};
 use crate::forward::hosts::HostAddresses;
 use crate::forward::scripted::ScriptedAction::{
-    Answer, Code, Garbage, Late, NxDomain, Silence, Truncated,
+    Answer, Code, DeadAlias, Garbage, Late, NxDomain, Silence, Truncated,
 };
 use crate::forward::scripted::{ProbeBehavior, ScriptedRecursor};
 use crate::forward::{ForwardError, RecursorStatus, prober};
@@ -146,15 +146,21 @@ async fn negative_answer_from_fallback_is_not_trusted() {
         let fetched = forwarder.answer_from_cache_or_recursors(a_query("db.corp.example.")).await;
         assert_eq!(format_fetched(&fetched), "NoError, db.corp.example. 60 A", "{pause}");
     }
-    // A stale answer from the first recursor takes precedence over NXDOMAIN from the fallback.
+    // A stale answer from the first recursor takes precedence over any denial from the fallback.
     let script: RecursorScript = (&[&[Answer], &[Code(ResponseCode::ServFail)]], &[&[Silence]]);
-    let recursors = start_recursors(&[script, public]).await;
-    let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
-    forwarder.answer_from_cache_or_recursors(a_query("db.corp.example.")).await;
-    advance_clock(&forwarder, Duration::from_secs(61));
-    let fetched = forwarder.answer_from_cache_or_recursors(a_query("db.corp.example.")).await;
-    assert_eq!(format_fetched(&fetched), "NoError, db.corp.example. 30 A, stale");
-    assert_eq!(recursors[1].format_received_transports(), "udp");
+    let aliases: [RecursorScript; 2] = [
+        (&[&[DeadAlias(ResponseCode::NXDomain)]], &[]),
+        (&[&[DeadAlias(ResponseCode::NoError)]], &[]),
+    ];
+    for fallback in [public].into_iter().chain(aliases) {
+        let recursors = start_recursors(&[script, fallback]).await;
+        let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
+        forwarder.answer_from_cache_or_recursors(a_query("db.corp.example.")).await;
+        advance_clock(&forwarder, Duration::from_secs(61));
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query("db.corp.example.")).await;
+        assert_eq!(format_fetched(&fetched), "NoError, db.corp.example. 30 A, stale");
+        assert_eq!(recursors[1].format_received_transports(), "udp");
+    }
 }
 
 #[tokio::test]
