@@ -143,7 +143,7 @@ async fn enforce_cache_control_age(
         // was served without a leader check.
         let consistency =
             if cluster.is_leader { ReadConsistency::Lease } else { ReadConsistency::Stale };
-        (consistency, CacheStatus::Hit { age: cluster.last_contact })
+        (consistency, CacheStatus::Hit { age: proposer.leader_contact().last_contact })
     };
     let age = proposer.leader_contact().last_contact;
     if control.allows_age(age) {

@@ -23,6 +23,7 @@ use crate::raft::node::failover::fail_over_on_leader_disconnect;
 use crate::raft::node::leadership::track_leadership;
 use crate::raft::node::shedding::shed_load_while_disk_unhealthy;
 use crate::raft::node::start::{initialize_and_enable_elections, open_storage_async};
+use crate::raft::node::stored_age::record_leader_contact;
 use crate::raft::node::{RaftNode, RaftNodeInner};
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
 use crate::raft::telemetry::run_role_transition_counter;
@@ -60,6 +61,7 @@ impl RaftNode {
         let mut tasks = lock(&self.inner.tasks);
         tasks.spawn(in_current_sim_process(supervise_consensus(Arc::downgrade(&self.inner))));
         tasks.spawn(in_current_sim_process(poll_peer_statuses(Arc::downgrade(&self.inner))));
+        tasks.spawn(in_current_sim_process(record_leader_contact(Arc::downgrade(&self.inner))));
         tasks.spawn(in_current_sim_process(track_leadership(Arc::downgrade(&self.inner))));
         tasks.spawn(in_current_sim_process(fail_over_on_leader_disconnect(Arc::downgrade(
             &self.inner,

@@ -22,6 +22,7 @@ use crate::raft::node::command_queue::CommandQueue;
 use crate::raft::node::gate::WriteGate;
 use crate::raft::node::retention::run_log_purger;
 use crate::raft::node::start::{RaftStorage, consensus_error};
+use crate::raft::node::stored_age::StoredAge;
 use crate::raft::stall::STALL_THRESHOLD_MIN;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
@@ -123,7 +124,15 @@ impl Consensus {
         flushed.map_err(consensus_error)?;
         let (log, mirror_writer) = (self.log.clone(), Arc::clone(&self.mirror_writer));
         let (cluster, state) = (Arc::clone(&network.cluster), mirror_writer.latest_applied_state());
-        let storage = RaftStorage { id, cluster, data_dir: None, log, state, mirror_writer };
+        let storage = RaftStorage {
+            stored_age: StoredAge::default(),
+            id,
+            cluster,
+            data_dir: None,
+            log,
+            state,
+            mirror_writer,
+        };
         Self::start(storage, network, publisher, timing).await
     }
 

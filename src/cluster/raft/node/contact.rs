@@ -87,6 +87,11 @@ impl ContactTracker {
         self.started.elapsed()
     }
 
+    /// Returns the leader's commit index when it first contacted this server.
+    pub(super) fn first_leader_commit_index(&self) -> Option<u64> {
+        *self.committed.borrow()
+    }
+
     /// Forgets the leader's commit index, so that a catalog reloaded from disk must catch up with
     /// the leader again before readers see it.
     pub(super) fn reset_leader_commit_index(&self) {

@@ -84,6 +84,17 @@ impl RaftNodeInner {
         LeaderContact { has_leader, last_contact, has_lease }
     }
 
+    /// Returns whether readers see all entries that were committed before this server started.
+    pub(super) fn has_caught_up(&self) -> bool {
+        let consensus = self.consensus.load();
+        let published = *consensus.published_index.borrow();
+        if self.contact.first_leader_commit_index().is_some_and(|index| index <= published) {
+            return true;
+        }
+        let metrics = consensus.metrics_rx.borrow_watched();
+        metrics.state == ServerState::Leader && is_current_term_entry_visible(&metrics, published)
+    }
+
     /// Returns whether openraft is running, the disk has not failed, shutdown has not begun, and
     /// this server is not superseded.
     pub(super) fn is_running(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {

@@ -27,6 +27,8 @@ mod contact;
 
 mod stored_catalog;
 
+mod stored_age;
+
 mod failover;
 
 mod leadership;
@@ -90,6 +92,7 @@ use crate::raft::node::snapshot::SnapshotReceiver;
 pub(in crate::raft) use crate::raft::node::start::spawn_log_writer;
 pub use crate::raft::node::start::start;
 pub(in crate::raft) use crate::raft::node::start::{RaftStorage, open_storage, start_with_storage};
+use crate::raft::node::stored_age::StoredAge;
 use crate::raft::node::succession::QuorumAge;
 use crate::raft::node::test_hooks::RaftTestHooks;
 use crate::raft::stall::with_disk_timeout;
@@ -136,6 +139,7 @@ struct RaftNodeInner {
     /// Held while openraft restarts, and during shutdown.
     restart_lock: tokio::sync::Mutex<()>,
     contact: ContactTracker,
+    stored_age: StoredAge,
     quorum_age: QuorumAge,
     /// Wakes the failover task when the connection to the leader is lost.
     lost_leader: Arc<Notify>,
@@ -454,7 +458,9 @@ impl Proposer for RaftNode {
     }
 
     fn leader_contact(&self) -> LeaderContact {
-        self.inner.leader_contact_status()
+        let contact = self.inner.leader_contact_status();
+        let last_contact = self.inner.age_of_stored_catalog().unwrap_or(contact.last_contact);
+        LeaderContact { last_contact, ..contact }
     }
 
     fn command_level(&self) -> CommandLevel {

@@ -32,6 +32,7 @@ use crate::raft::node::contact::ContactTracker;
 use crate::raft::node::monitor::PeerMonitor;
 use crate::raft::node::shedding::LoadShedding;
 use crate::raft::node::snapshot::SnapshotReceiver;
+use crate::raft::node::stored_age::StoredAge;
 use crate::raft::node::succession::QuorumAge;
 use crate::raft::node::{RaftNode, RaftNodeInner, RaftOptions, new_command_permits};
 use crate::raft::recovery::apply_peers_file;
@@ -78,6 +79,7 @@ pub(in crate::raft) struct RaftStorage {
     pub(in crate::raft) log: LogStore,
     /// The catalog and its log position, as loaded from disk.
     pub(in crate::raft) state: Replica,
+    pub(in crate::raft) stored_age: StoredAge,
     pub(in crate::raft) mirror_writer: Arc<MirrorWriter>,
 }
 
@@ -90,6 +92,7 @@ fn create_memory_storage(health: &Arc<DiskHealth>) -> RaftStorage {
         data_dir: None,
         log,
         state,
+        stored_age: StoredAge::default(),
         mirror_writer,
     }
 }
@@ -151,7 +154,8 @@ pub(in crate::raft) fn open_storage(
     let log = spawn_writer(log, Arc::clone(&health)).map_err(RaftNodeError::SpawnThread)?;
     let mirror_writer = Arc::new(MirrorWriter::new(Some(mirror), state.clone(), health));
     let cluster = Arc::new(ClusterIdStore::open(data_dir.path().to_owned())?);
-    Ok(RaftStorage { id, cluster, data_dir: Some(data_dir), log, state, mirror_writer })
+    let stored_age = StoredAge::load(data_dir.path(), state.catalog.table_revisions().clock);
+    Ok(RaftStorage { id, cluster, data_dir: Some(data_dir), log, state, stored_age, mirror_writer })
 }
 
 /// Starts a Raft node on storage that is already open.
@@ -166,11 +170,16 @@ pub(in crate::raft) async fn start_with_storage(
         PeerNetwork::new(id, Arc::clone(&storage.cluster), Arc::clone(&options.transport));
     let publisher = Arc::new(publisher);
     let timing_min = RaftTiming::new(options.multiplier_min);
+    let mut stored_age = std::mem::take(&mut storage.stored_age);
     let running =
         Consensus::start(storage, network.clone(), Arc::clone(&publisher), timing_min).await?;
     let local_node = PeerNode { name: options.node, address: options.address };
     let bootstrapper = ClusterBootstrapper::new(local_node.clone(), network.clone());
     let data_path = data_dir.as_ref().map(|dir| dir.path().to_owned());
+    // A new server has no catalog, and that of a sole voter is always current.
+    if running.initial_voters.iter().any(|voter| *voter != id) {
+        stored_age.start((options.clock)());
+    }
     let monitor = PeerMonitor::new(local_node.name.clone(), network.clone(), timing_min, data_path);
     let node = RaftNode {
         inner: Arc::new(RaftNodeInner {
@@ -181,6 +190,7 @@ pub(in crate::raft) async fn start_with_storage(
             consensus: ArcSwap::from_pointee(running),
             restart_lock: tokio::sync::Mutex::default(),
             contact: ContactTracker::new(Instant::now()),
+            stored_age,
             quorum_age: QuorumAge::default(),
             lost_leader: Arc::default(),
             cut_off: tokio::sync::Notify::new(),
