@@ -197,6 +197,9 @@ fn forward_or_call_handler(
     let Some(handler) = route.methods.handler_for(&head.method) else {
         return immediate(route.methods.options_or_405_response(&head.method));
     };
+    if has_revoked_token_in_outage(api, route, head) {
+        return immediate(ApiError::Token(TokenError::Unknown).into_response());
+    }
     if let Some(read) = CachedRead::parse(api, route.path, head, caller.client) {
         return Box::pin(read.serve());
     }
@@ -243,6 +246,18 @@ fn forward_or_call_handler(
         }
         Err(error) => immediate(error.into_response()),
     }
+}
+
+/// Returns whether a client agent without a leader knows that the token of a request no longer exists.
+/// A server that was down during the revocation would accept it.
+fn has_revoked_token_in_outage(api: &Api, route: &Route, head: &Parts) -> bool {
+    let tokens = &api.services.tokens;
+    tokens.needs_server_lookup()
+        && server_relay_for_request(api, route, head).is_some()
+        && !api.services.proposer.leader_contact().has_leader
+        && !api.services.proposer.is_view_from_previous_cluster()
+        && !path_ignores_invalid_token(head.uri.path())
+        && matches!(tokens.authorizer(&principal_from_head(head)), Err(TokenError::Unknown))
 }
 
 /// Waits until this server has caught up with the Raft leader, then parses the request and resolves

@@ -34,6 +34,7 @@ use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, encode_message};
 use crate::remote::outage::OutageTracker;
+use crate::remote::outdated::ExcerptAge;
 use crate::remote::pack::decode_excerpt;
 use crate::remote::prefetch::{PrefetchScope, PrefetchState, Prefetcher};
 use crate::remote::state::{self, CatalogCacheState, RestoredCache};
@@ -127,13 +128,21 @@ impl CatalogCache {
             .map_or_else(Default::default, |(file, snapshot, log)| {
                 (Some(Arc::new(Mutex::new(file))), snapshot, log)
             });
-        let RestoredCache { excerpts, prefetched, age, is_outage, servers, cluster, unwritten } =
-            state::restore_cache(snapshot, log, now);
+        let RestoredCache {
+            excerpts,
+            prefetched,
+            age,
+            revision_min,
+            is_outage,
+            servers,
+            cluster,
+            unwritten,
+        } = state::restore_cache(snapshot, log, now);
         if route.current().is_none() {
             // Try the persisted server addresses until the agent has joined the gossip pool.
             route.set_servers(&servers);
         }
-        let is_empty = excerpts.revisions().next().is_none();
+        let is_empty = age.is_none();
         let (publisher, reader) = view_channel();
         publisher.publish_and_wake_all(excerpts.view());
         let contact = ServerContact::disconnected(age);
@@ -144,6 +153,8 @@ impl CatalogCache {
             keys_max: EXCERPTS_MAX,
             publisher,
             contact,
+            revision_min,
+            epoch: 0,
             outage: OutageTracker::default(),
             command_level: CommandLevel::CURRENT,
             prefetcher,
@@ -327,13 +338,8 @@ impl CatalogCache {
         }
         // If this agent has prefetched the service, accept only a server that has reached the
         // revision of that data, because a lagging server might report the service as absent.
-        let at_least = match key {
-            ExcerptKey::Service(name) => {
-                lock(&self.shared.state).prefetcher.store.service_revision(name)
-            }
-            ExcerptKey::Node(_) | ExcerptKey::Token(_) => None,
-        };
-        let mut fetching = pin!(self.fetch_at_least_revision(key, at_least.unwrap_or_default()));
+        let at_least = lock(&self.shared.state).prefetched_revision(key);
+        let mut fetching = pin!(self.fetch_at_least_revision(key, at_least));
         let fallback_after = self.shared.route.timeout_adjusted_for_outage(PREFETCH_FALLBACK_AFTER);
         let early = timeout(fallback_after, &mut fetching).await;
         if let Ok(Ok(outcome)) = early {
@@ -486,13 +492,19 @@ impl CatalogCache {
     pub(super) fn apply_subscription_response(
         &self,
         request: &SubscribeRequest,
-        answer: SubscribeResponse,
+        mut answer: SubscribeResponse,
     ) -> Option<SubscribeOutcome> {
         let now = self.now();
         let mut state = lock(&self.shared.state);
-        if state.switch == ClusterSwitch::None {
+        // A first fetch accepts an outdated server, whose age is not that of the other entries.
+        let is_subscription = request.level.is_some();
+        let confirms_all = answer.age.is_none() && !state.is_ahead_of(&answer);
+        if state.switch == ClusterSwitch::None && (is_subscription || confirms_all) {
             state.contact.record_response(answer.age);
             state.track_outage();
+        }
+        if !answer.changed.is_empty() || answer.prefetch.is_some() {
+            state.revision_min = state.revision_min.max(answer.revision);
         }
         state.command_level = answer.level.unwrap_or(CommandLevel::CURRENT);
         // The servers that have this level also accept the full number of keys.
@@ -502,7 +514,7 @@ impl CatalogCache {
         if let Some(prefetch) = &request.prefetch {
             let change = state.prefetcher.apply_prefetch_response(
                 prefetch,
-                answer.prefetch,
+                answer.prefetch.take(),
                 answer.prefetch_pause,
             );
             state.queue_prefetch_change_for_file(change, &self.shared);
@@ -510,7 +522,7 @@ impl CatalogCache {
         let mut last = Some(SubscribeOutcome::Cached);
         // A response has the order of its request.
         let mut requested = request.known.iter();
-        for (key, excerpt) in answer.changed {
+        for (key, excerpt) in std::mem::take(&mut answer.changed) {
             let excerpt = decode_excerpt(&excerpt)?;
             let in_flight = requested.find(|(in_flight, _)| *in_flight == key);
             let known = in_flight.map_or(Revision(0), |(_, known)| *known);
@@ -521,14 +533,15 @@ impl CatalogCache {
                 last = Some(SubscribeOutcome::Cached);
                 continue;
             }
-            // Reject data from a lagging server, which may still list instances that this agent
-            // knows are gone.
-            if known == Revision(0)
-                && state.excerpts.has_newer_nodes_than_server(&excerpt, answer.revision)
-            {
-                return None;
-            }
-            last = Some(state.apply_excerpt_to_cache(&key, known, excerpt, now, &self.shared)?);
+            let age = (known == Revision(0))
+                .then(|| state.compare_with_known_data(&key, &excerpt, &answer));
+            last = Some(match age {
+                Some(ExcerptAge::Outdated) => return None,
+                Some(ExcerptAge::Deleted) => SubscribeOutcome::Absent,
+                Some(ExcerptAge::Usable) | None => {
+                    state.apply_excerpt_to_cache(&key, known, excerpt, now, &self.shared)?
+                }
+            });
         }
         last
     }

@@ -15,7 +15,8 @@ use lictor_state::cluster::ClusterIdentity;
 use tokio::time::{Instant, sleep};
 
 use crate::remote::cache::{CatalogCache, OwnTokens};
-use crate::remote::message::{SubscribeRequest, decode_message};
+use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message};
+use crate::remote::state::CatalogCacheState;
 
 /// The progress of a switch to a new cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +25,10 @@ pub(super) enum ClusterSwitch {
     AwaitingTokens,
     Registering,
 }
+
+/// The signs, since the last usable response, that even the leader is behind the cache.
+#[derive(Default)]
+pub(super) struct RollbackEvidence(u32);
 
 impl CatalogCache {
     /// Returns the identity of the cluster that the cached data comes from, or `None` if its
@@ -49,6 +54,42 @@ impl CatalogCache {
             new = cluster.id,
             "the servers have formed a new cluster; registering this agent's services again"
         );
+        self.start_switch(&mut state);
+    }
+
+    /// Treats the cluster as a new one once its leader has proved to be `behind` the cache. That happens
+    /// if the servers' data directories are replaced with older copies, or if the cluster's ID is unknown.
+    pub(super) async fn switch_if_rolled_back(
+        &self,
+        RollbackEvidence(evidence): &mut RollbackEvidence,
+        behind: &SubscribeResponse,
+    ) {
+        *evidence = match behind.is_leader {
+            Some(true) => *evidence + ROLLBACK_EVIDENCE_MIN / 2,
+            Some(false) => *evidence,
+            None if self.is_next_server_behind_with_a_leader().await => *evidence + 1,
+            None => evidence.saturating_sub(1),
+        };
+        if ROLLBACK_EVIDENCE_MIN <= *evidence {
+            *evidence = 0;
+            tracing::warn!(
+                "the leader's catalog is older than this agent's cache; replacing the cache"
+            );
+            self.start_switch(&mut lock(&self.shared.state));
+        }
+    }
+
+    /// A server up to 0.17.0 reports its revision and its age only to a request without revisions.
+    async fn is_next_server_behind_with_a_leader(&self) -> bool {
+        let response = self.fetch_changes(&SubscribeRequest::default()).await;
+        let revision_min = lock(&self.shared.state).revision_min;
+        response.is_ok_and(|it| !it.is_behind && it.age.is_none() && it.revision < revision_min)
+    }
+
+    fn start_switch(&self, state: &mut CatalogCacheState) {
+        (state.revision_min, state.epoch) = (Revision(0), state.epoch + 1);
+        state.unwritten.needs_rewrite = true;
+        self.shared.needs_save.notify_one();
         state.switch = ClusterSwitch::Registering;
         state.contact.record_disconnect();
         // The revisions of the old cluster do not show which failures are new.
@@ -115,6 +156,11 @@ impl CatalogCache {
 /// How long the cache keeps serving the old cluster's data after a new cluster has elected a
 /// leader, so that all agents can register their services again.
 const REGISTRATION_GRACE: Duration = Duration::from_secs(8);
+
+/// Older servers do not identify the leader, but the agent calls all in turn, so this many responses
+/// include a current server's. The leader must respond twice, which gives gossip the time to reveal that
+/// another cluster has taken over its address.
+const ROLLBACK_EVIDENCE_MIN: u32 = 6;
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -13,20 +13,25 @@ pub(super) struct ServerContact {
     /// How stale the cache already was at the instant `since`. Only meaningful while disconnected.
     age: Duration,
     since: Instant,
+    /// Whether the cache has any data, without which `age` is only the time since the start.
+    has_data: bool,
 }
 
 impl ServerContact {
-    /// Creates the disconnected state for a cache that was last confirmed `age` ago.
-    pub(super) fn disconnected(age: Duration) -> Self {
-        Self { is_connected: false, age, since: Instant::now() }
+    /// Creates the disconnected state for a cache that was last confirmed `age` ago, or is empty.
+    pub(super) fn disconnected(age: Option<Duration>) -> Self {
+        let (has_data, age) = (age.is_some(), age.unwrap_or_default());
+        Self { is_connected: false, age, since: Instant::now(), has_data }
     }
 
     /// Records a server's response. `age` is set if that server has lost contact with the leader,
-    /// and is the time since its last contact. The cache then counts as equally stale.
+    /// and is the time since its last contact. The cache then counts as equally stale, unless another
+    /// server has confirmed it since.
     pub(super) fn record_response(&mut self, age: Option<Duration>) {
         match age {
-            None => self.is_connected = true,
-            Some(age) => *self = Self::disconnected(age),
+            None => (self.is_connected, self.has_data) = (true, true),
+            Some(age) if !self.is_connected && self.has_data && self.age() <= age => {}
+            Some(_) => *self = Self::disconnected(age),
         }
     }
 
@@ -34,7 +39,7 @@ impl ServerContact {
     /// to age from zero.
     pub(super) fn record_disconnect(&mut self) {
         if self.is_connected {
-            *self = Self::disconnected(Duration::ZERO);
+            *self = Self::disconnected(Some(Duration::ZERO));
         }
     }
 
@@ -59,10 +64,12 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn age_grows_until_server_responds() {
         let secs = Duration::from_secs;
-        let mut contact = ServerContact::disconnected(secs(5));
+        let mut contact = ServerContact::disconnected(Some(secs(5)));
         tokio::time::advance(secs(2)).await;
         // Further failures do not reset the age.
         contact.record_disconnect();
+        assert_eq!(contact.age(), secs(7));
+        contact.record_response(Some(secs(3_600)));
         assert_eq!(contact.age(), secs(7));
         contact.record_response(None);
         tokio::time::advance(secs(2)).await;

@@ -29,11 +29,15 @@ impl CatalogCacheState {
         }
     }
 
+    /// Ends the subscriptions that are unused, and that no outage would need. During an outage, an
+    /// entry may be newer than both the prefetch and the servers.
     pub(super) fn evict_idle_entries(&mut self, now: Now, shared: &CatalogCacheInner) {
         self.excerpts.update_last_access_times(now);
-        if EXCERPT_IDLE_MAX <= now.since(Now(0)) {
+        if self.contact.is_connected() && EXCERPT_IDLE_MAX <= now.since(Now(0)) {
             for key in self.list_evictable_keys(now.before(EXCERPT_IDLE_MAX), shared) {
-                self.evict(&key, shared);
+                if !self.excerpts.is_needed_in_outage(&key, &self.prefetcher.store) {
+                    self.evict(&key, shared);
+                }
             }
         }
         self.publish_view_without_waking();

@@ -56,6 +56,9 @@ pub(super) struct SubscribeResponse {
     /// case.
     #[serde(default)]
     pub(super) is_behind: bool,
+    /// Whether a server that is behind is the leader. Servers up to 0.17.0 omit this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) is_leader: Option<bool>,
     /// The revision of the server's catalog, or zero if the server does not report it.
     #[serde(default)]
     pub(super) revision: Revision,
@@ -158,6 +161,7 @@ mod tests {
             SubscribeResponse {
                 changed,
                 is_behind: false,
+                is_leader: None,
                 allows_burst: false,
                 has_baseline: None,
                 revision: Revision(10),

@@ -32,6 +32,8 @@ mod contact;
 
 mod outage;
 
+mod outdated;
+
 mod file;
 
 mod cache;
@@ -61,7 +63,7 @@ pub use self::message::{decode_message, encode_message};
 pub use self::prefetch::{PrefetchScope, PrefetchState};
 pub use self::proposer::{RemoteProposer, handle_client_request};
 pub use self::replication::{ReplicationClient, ReplicationRequest};
-pub use self::resolve::{CrossDcQuery, ResolveRequest};
+pub use self::resolve::{CrossDcQuery, ReplyVersion, ResolveRequest, prepend_revision};
 pub use self::route::ServerRoute;
 pub use self::subscription::{
     PublisherStatus, SharedSubscriberState, SubscriberKind, handle_subscription,

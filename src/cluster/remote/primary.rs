@@ -12,6 +12,7 @@ use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use tokio::time::timeout;
 
 use crate::remote::ServerRoute;
+use crate::remote::message::SubscribeResponse;
 
 impl ServerRoute {
     /// Forwards an [`RpcMethod::SubscribePrimary`] call to a server of the primary datacenter.
@@ -30,14 +31,20 @@ impl ServerRoute {
         // Use a timeout long enough for any subscription call. The client agent that made the
         // request enforces its own timeout.
         let call_timeout = SUBSCRIPTION_WAIT_MAX + CATCH_UP_TIMEOUT + ROUTE_TIMEOUT;
-        self.call_and_track_reachability(
-            transport,
-            server,
-            RpcMethod::SubscribeCrossDc,
-            body,
-            call_timeout,
-        )
-        .await
+        let response = self
+            .call_and_track_reachability(
+                transport,
+                server,
+                RpcMethod::SubscribeCrossDc,
+                body,
+                call_timeout,
+            )
+            .await?;
+        // The agent cannot choose another server of that datacenter itself.
+        if SubscribeResponse::decode(&response).is_ok_and(|it| it.is_behind) {
+            self.fail_over(server);
+        }
+        Ok(response)
     }
 }
 

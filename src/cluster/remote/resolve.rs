@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::config::dns::{AnswerFormat, SelectionPolicy};
+use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQuery;
+use lictor_base::util::lock::lock;
 use lictor_state::acl::DnsPermissions;
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use serde::{Deserialize, Serialize};
@@ -42,6 +44,36 @@ pub struct ResolveRequest {
     /// lets the server distinguish such a retry from a separate, identical UPDATE message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nonce: Option<u64>,
+    /// Asks the server to [`prepend_revision`] to its reply. Servers up to 0.17.0 ignore this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub wants_revision: bool,
+}
+
+/// The version of the catalog from which a server has built a reply.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplyVersion {
+    epoch: u64,
+    revision: Option<Revision>,
+}
+
+impl ReplyVersion {
+    /// Returns `false` if the versions cannot be compared.
+    #[must_use]
+    pub fn is_older_than(self, other: Self) -> bool {
+        self.epoch == other.epoch && self.revision.is_some() && self.revision < other.revision
+    }
+}
+
+#[must_use]
+pub fn prepend_revision(revision: Revision, reply: &[u8]) -> Vec<u8> {
+    [&REVISION_MARKER[..], &revision.0.to_be_bytes(), reply].concat()
+}
+
+fn take_revision(response: &mut Bytes) -> Option<Revision> {
+    let (revision, reply) = response.strip_prefix(&REVISION_MARKER)?.split_first_chunk()?;
+    let revision = Revision(u64::from_be_bytes(*revision));
+    *response = response.slice_ref(reply);
+    Some(revision)
 }
 
 /// Additional parameters of a DNS query from a server in another datacenter.
@@ -74,8 +106,16 @@ impl CatalogCache {
         &self,
         request: &ResolveRequest,
         timeout: Duration,
-    ) -> Result<Bytes, RemoteQueryError> {
-        self.shared.route.forward_dns_query(&*self.shared.transport, request, timeout).await
+    ) -> Result<(Bytes, ReplyVersion), RemoteQueryError> {
+        let epoch = lock(&self.shared.state).epoch;
+        let mut reply =
+            self.shared.route.forward_dns_query(&*self.shared.transport, request, timeout).await?;
+        let (revision, mut state) = (take_revision(&mut reply), lock(&self.shared.state));
+        if let Some(revision) = revision.filter(|_| state.epoch == epoch) {
+            // The subscription then moves to a server with this revision, or detects a rollback.
+            state.revision_min = state.revision_min.max(revision);
+        }
+        Ok((reply, ReplyVersion { epoch, revision }))
     }
 }
 
@@ -109,3 +149,6 @@ impl ServerRoute {
 /// Timeout for one DNS query that is forwarded to a lictor server. It includes time for that server
 /// to query other datacenters.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// No DNS reply starts like this, because its third octet has the QR bit (RFC 1035 §4.1.1).
+const REVISION_MARKER: [u8; 3] = [0; 3];

@@ -31,6 +31,11 @@ pub(super) struct CatalogCacheState {
     pub(super) keys_max: usize,
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
+    /// The highest revision of a server whose data the agent has cached. The entries' own revisions
+    /// do not suffice, because that of a token decreases when it is revoked.
+    pub(super) revision_min: Revision,
+    /// Counts the switches to another cluster. Revisions are comparable only within one epoch.
+    pub(super) epoch: u64,
     pub(super) outage: OutageTracker,
     /// The level in the latest response of a server, or `CURRENT` if it had none.
     pub(super) command_level: CommandLevel,
@@ -54,8 +59,9 @@ pub(super) struct UnwrittenChanges {
 pub(super) struct RestoredCache {
     pub(super) excerpts: ExcerptStore,
     pub(super) prefetched: PrefetchStore,
-    /// The time since a server last confirmed the restored data.
-    pub(super) age: Duration,
+    /// The time since a server last confirmed the restored data, if there is any.
+    pub(super) age: Option<Duration>,
+    pub(super) revision_min: Revision,
     pub(super) is_outage: bool,
     pub(super) servers: Vec<SocketAddr>,
     pub(super) cluster: Option<ClusterIdentity>,
@@ -249,6 +255,7 @@ impl CatalogCacheState {
             CacheWrite::Snapshot(CacheSnapshot {
                 confirmed,
                 is_outage,
+                revision_min: self.revision_min,
                 excerpts,
                 servers,
                 prefetched,
@@ -259,6 +266,7 @@ impl CatalogCacheState {
             CacheWrite::Append(CacheLogEntry {
                 confirmed,
                 is_outage,
+                revision_min: self.revision_min,
                 changes,
                 servers,
                 pages,
@@ -280,6 +288,7 @@ pub(super) fn restore_cache(
     let CacheSnapshot {
         mut confirmed,
         mut is_outage,
+        mut revision_min,
         excerpts: stored,
         mut servers,
         mut prefetched,
@@ -295,6 +304,7 @@ pub(super) fn restore_cache(
     }
     for log in log {
         (confirmed, is_outage, servers) = (log.confirmed, log.is_outage, log.servers);
+        revision_min = revision_min.max(log.revision_min);
         for page in log.pages {
             // Ignore the result of the checksum comparison: it already succeeded when this response
             // was first received from a server.
@@ -311,6 +321,9 @@ pub(super) fn restore_cache(
     for (key, _) in excerpts.base_revisions() {
         excerpts.update_completeness(&key, &prefetched);
     }
+    let stored =
+        excerpts.revisions().map(|(_, it)| it).chain([prefetched.required_server_revision()]);
+    let revision_min = stored.fold(revision_min, Revision::max);
     if is_from_older_version {
         excerpts.mark_all_entries_outdated();
         prefetched.reset_fetch_progress();
@@ -318,8 +331,15 @@ pub(super) fn restore_cache(
     // Only a snapshot persists the reset revisions, and it does so atomically with the new level.
     let unwritten =
         UnwrittenChanges { needs_rewrite: is_from_older_version, ..UnwrittenChanges::default() };
-    // An empty cache contains no stale data, so its age is zero.
-    let is_new = excerpts.revisions().next().is_none();
-    let age = if is_new { Duration::ZERO } else { now.since(confirmed) };
-    RestoredCache { excerpts, prefetched, age, is_outage, servers, cluster, unwritten }
+    let age = (0 < excerpts.len()).then(|| now.since(confirmed));
+    RestoredCache {
+        excerpts,
+        prefetched,
+        age,
+        revision_min,
+        is_outage,
+        servers,
+        cluster,
+        unwritten,
+    }
 }

@@ -35,6 +35,8 @@ pub enum SubscriberKind {
 pub struct PublisherStatus {
     /// The time since the last contact with the leader.
     pub age: Duration,
+    /// Whether this server holds the leader's lease, so that no server has a higher revision.
+    pub is_leader: bool,
     /// The highest command level that all servers support, or `None` to publish none.
     pub level: Option<CommandLevel>,
     /// Whether to respond even without a change, so that the agent calls again.
@@ -80,6 +82,7 @@ pub async fn handle_subscription(
     if !wait_for_revision(reader, newest.max(request.at_least)).await {
         return Ok(encode_message(&SubscribeResponse {
             is_behind: true,
+            is_leader: Some(status().is_leader),
             has_baseline,
             ..SubscribeResponse::default()
         }));
@@ -118,7 +121,7 @@ async fn wait_until_response_is_due(
     let deadline = Instant::now() + request.wait.min(SUBSCRIPTION_WAIT_MAX);
     let mut waiter = None;
     loop {
-        let (now, PublisherStatus { age, level, wants_new_call }) = (Instant::now(), status());
+        let (now, PublisherStatus { age, level, wants_new_call, .. }) = (Instant::now(), status());
         let has_new_level = request.level.zip(level).is_some_and(|(known, level)| known != level);
         if STALE_AGE_MIN <= age || has_new_level || wants_new_call || deadline <= now {
             return;

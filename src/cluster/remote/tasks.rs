@@ -8,11 +8,12 @@ use lictor_base::supervise::spawn_blocking;
 use lictor_base::util::backoff::Backoff;
 use lictor_base::util::lock::lock;
 use lictor_state::cluster::RpcError;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::remote::baseline::Baseline;
 use crate::remote::cache::CatalogCache;
+use crate::remote::cluster_switch::RollbackEvidence;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse};
 use crate::remote::subscription::TOO_MANY_KEYS;
 
@@ -32,28 +33,18 @@ impl CatalogCache {
 
     /// Applies changes from the servers in a loop of blocking calls.
     async fn run_subscription(&self) {
-        let (mut behind, mut stuck_count) = (0, 0);
+        let (mut rollback, mut stuck_count) = (RollbackEvidence::default(), 0);
         let mut delay = POLL_DELAY_MIN;
         let mut backoff = Backoff::new(2 * POLL_DELAY_MIN, POLL_DELAY_MAX);
         let (mut is_resubscribing, mut baseline) = (false, Baseline::default());
         loop {
             if self.is_switching_cluster() {
                 self.finish_switch_after_grace_period().await;
-                behind = 0;
-            }
-            if SERVERS_BEHIND_MAX <= behind {
-                self.restart_prefetch();
             }
             let mut request = self.build_subscription_request();
             if request.known.is_empty() {
                 self.shared.resubscribe.notified().await;
                 continue;
-            }
-            if SERVERS_BEHIND_MAX <= behind {
-                // Several responses in a row came from servers whose catalog is older than the
-                // cache. Assume that the cluster was recreated, and request the complete data for
-                // every key.
-                request.known.iter_mut().for_each(|(_, known)| *known = Revision(0));
             }
             let result = if std::mem::take(&mut is_resubscribing) {
                 // The previous call was cancelled to add new keys. Make this one non-blocking and
@@ -75,7 +66,10 @@ impl CatalogCache {
                 // The servers formed a new cluster during this call. Discard the response, because
                 // the request contained revisions of the old cluster.
                 _ if self.is_switching_cluster() => {}
-                Ok(response) if response.is_behind => behind += 1,
+                Ok(response) if response.is_behind => {
+                    self.record_disconnect();
+                    self.switch_if_rolled_back(&mut rollback, &response).await;
+                }
                 Ok(response) => {
                     // A server that has lost its leader responds immediately instead of
                     // long-polling, so wait the maximum delay before the next call.
@@ -87,7 +81,7 @@ impl CatalogCache {
                     if is_current && !has_changes {
                         let _ = self.shared.first_refresh.set(());
                     }
-                    behind = 0;
+                    rollback = RollbackEvidence::default();
                     // The server would immediately repeat changes that the cache has not accepted.
                     let is_stuck =
                         has_changes && self.build_subscription_request().known == request.known;
@@ -153,24 +147,16 @@ impl CatalogCache {
         let may_block = state.contact.is_connected() && !self.is_awaiting_first_refresh();
         let wait = if may_block { SUBSCRIPTION_WAIT_MAX } else { Duration::ZERO };
         let (prefetch, wait_max) = state.prefetcher.next_request();
-        // An entry that was filled from the prefetch has no revision, but must not get older data.
-        let at_least = state.prefetcher.store.required_server_revision();
         let level = Some(state.command_level);
         SubscribeRequest {
             known,
-            at_least,
+            at_least: state.revision_min,
             wait: wait.min(wait_max),
             prefetch,
             level,
             delta: None,
             is_compact: true,
         }
-    }
-
-    fn restart_prefetch(&self) {
-        let mut state = lock(&self.shared.state);
-        let change = state.prefetcher.refetch_all_services();
-        state.queue_prefetch_change_for_file(change, &self.shared);
     }
 
     /// Periodically evicts cached services, nodes and tokens that have not been read for
@@ -184,11 +170,12 @@ impl CatalogCache {
         }
     }
 
-    /// Writes the cache file shortly after each change.
+    /// Writes the cache file shortly after each change. It is also written without a change, so that
+    /// it does not seem days old after a crash in an idle cluster.
     async fn run_cache_file_writer(&self) {
         let mut has_failed = false;
         loop {
-            self.shared.needs_save.notified().await;
+            let _ = timeout(IDLE_SAVE_INTERVAL, self.shared.needs_save.notified()).await;
             // Batch changes that occur in quick succession into one write.
             sleep(SAVE_DEBOUNCE).await;
             let saved = self.write_cache_file().await;
@@ -226,11 +213,6 @@ const POLL_DELAY_PER_KEY: Duration = Duration::from_micros(20);
 /// Maximum backoff between failed subscription calls.
 const POLL_DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Number of consecutive responses from servers whose catalog is older than the cache, after which
-/// the agent assumes that the cluster was recreated and refetches everything. A server gives that
-/// response only after waiting to catch up.
-const SERVERS_BEHIND_MAX: u32 = 8;
-
 /// Number of consecutive responses without progress, after which the subscription backs off.
 const STUCK_RESPONSES_MAX: u64 = 50;
 
@@ -240,3 +222,5 @@ const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
 const SAVE_DEBOUNCE: Duration = Duration::from_millis(500);
 
 const SAVE_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+const IDLE_SAVE_INTERVAL: Duration = Duration::from_secs(600);

@@ -76,10 +76,14 @@ impl ServerRpcHandler {
         prompt: Arc<Notify>,
     ) -> Result<Bytes, RpcError> {
         let respond = |wants_new_call| {
-            let status = move || remote::PublisherStatus {
-                age: self.raft.leader_contact().last_contact,
-                level: Some(self.raft.command_level()),
-                wants_new_call,
+            let status = move || {
+                let contact = self.raft.leader_contact();
+                remote::PublisherStatus {
+                    age: contact.last_contact,
+                    is_leader: contact.has_lease,
+                    level: Some(self.raft.command_level()),
+                    wants_new_call,
+                }
             };
             let load = &self.subscribers;
             remote::handle_subscription(&self.reader, load, subscriber, &body, status)

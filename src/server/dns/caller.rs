@@ -117,6 +117,7 @@ impl ForwardedCaller {
             query: Bytes::copy_from_slice(query),
             client: self.client,
             wants_wan: self.wants_wan && visit.is_none(),
+            wants_revision: visit.is_none(),
             visit,
             rights: Some(self.profile.permissions.clone()),
             selection: self.profile.selection_if_configured(),

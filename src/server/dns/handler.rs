@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use hickory_proto::op::{Message, ResponseCode};
-use lictor_cluster::remote::ResolveRequest;
+use lictor_cluster::remote::{ResolveRequest, prepend_revision};
 use lictor_dns::responder::primary::is_signed_update;
 use lictor_dns::responder::query::QueryOptions;
 use lictor_dns::responder::upstream::PendingLookup;
@@ -108,6 +108,7 @@ impl DnsHandler {
         let responder = &*self.responder;
         let request = ResolveRequest::from_body(body)?;
         let (query, nonce) = (request.query.clone(), request.nonce);
+        let wants_revision = request.wants_revision;
         responder.token.fetch_unless_cached().await;
         let caller = DnsCaller::from_forwarded_request(request, responder.token.tokens()).await;
         let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), DnsTransport::Tcp);
@@ -121,6 +122,7 @@ impl DnsHandler {
         }
         let is_outdated = !responder.reader.load().is_ready()
             || responder.config.load().settings.stale_age_max < responder.age();
+        let mut revision = wants_revision.then(|| responder.reader.load().revision());
         let reply = match self.pending.try_answer(&incoming, &caller, FetchResults::NONE) {
             Ok(reply) => reply,
             // Refuse a query that needs a recursor, because the forwarding agent is expected to
@@ -131,6 +133,10 @@ impl DnsHandler {
                 None
             }
             Err(lookups) => {
+                // Another datacenter's reply does not depend on this server's catalog.
+                revision.take_if(|_| {
+                    lookups.iter().all(|it| matches!(it, PendingLookup::Datacenter(..)))
+                });
                 self.pending
                     .resolve_for_caller(&incoming, Prerequisite::Lookups(lookups), &caller)
                     .await
@@ -142,7 +148,8 @@ impl DnsHandler {
         if is_outdated && reply.as_deref().is_some_and(is_servfail) {
             return Err(RpcError::Refused("this server has no current catalog".to_owned()));
         }
-        reply.map(Bytes::from).ok_or_else(refused)
+        let reply = reply.ok_or_else(refused)?;
+        Ok(revision.map(|it| prepend_revision(it, &reply)).unwrap_or(reply).into())
     }
 
     /// Returns whether a local client would get no address for `host`.

@@ -34,8 +34,6 @@ pub struct ExcerptStore {
     keys_by_node: BTreeMap<NodeName, BTreeSet<ExcerptKey>>,
     /// The estimated memory of the nodes in all entries.
     bytes: usize,
-    /// No entry has a higher revision.
-    newest: Revision,
 }
 
 struct CachedExcerpt {
@@ -114,7 +112,6 @@ impl ExcerptStore {
                 accessed_at: now,
             }
         });
-        self.newest = self.newest.max(excerpt.revision);
         cached.revision = excerpt.revision;
         cached.is_outdated = false;
         cached.grants = excerpt.grants;
@@ -141,7 +138,6 @@ impl ExcerptStore {
     /// not comparable, and for data that an older version stored.
     pub(super) fn mark_all_entries_outdated(&mut self) {
         self.entries.values_mut().for_each(CachedExcerpt::mark_outdated);
-        self.newest = PROVISIONAL;
     }
 
     /// Marks an entry that was filled from local data as outdated, if it has the lowest revision. The
@@ -176,17 +172,19 @@ impl ExcerptStore {
         self.entries.iter().map(|(key, cached)| (key.clone(), cached.base_revision())).collect()
     }
 
-    /// Returns whether the cache has newer data about any node in `excerpt` than the server that
-    /// sent it, which means that the server is lagging. `catalog` is the revision of that server's
-    /// catalog.
-    pub(super) fn has_newer_nodes_than_server(&self, excerpt: &Excerpt, catalog: Revision) -> bool {
-        let is_newer = |node: &NodeExcerpt| {
-            let name = &node.node.name;
-            catalog < self.revision(&ExcerptKey::Node(name.clone()))
-                || self.versions_of_node(name).any(|(_, revision, _)| catalog < revision)
+    /// Returns whether an entry that describes the node has changed after `revision`.
+    pub(super) fn has_node_newer_than(&self, name: &NodeName, revision: Revision) -> bool {
+        revision < self.revision(&ExcerptKey::Node(name.clone()))
+            || self.versions_of_node(name).any(|(_, changed, _)| revision < changed)
+    }
+
+    /// Returns whether an outage would need an entry, because the prefetch cannot replace it.
+    pub(super) fn is_needed_in_outage(&self, key: &ExcerptKey, prefetched: &PrefetchStore) -> bool {
+        let Some(cached) = self.entries.get(key) else { return false };
+        let is_prefetched = |node: &NodeExcerpt| {
+            node.services.iter().any(|it| prefetched.last_change_of(&it.name).is_some())
         };
-        // A revision of zero means that the server does not report one, so accept its data.
-        catalog != Revision(0) && catalog < self.newest && excerpt.nodes.iter().any(is_newer)
+        cached.grants.is_some() || cached.nodes.values().next().is_some_and(|it| !is_prefetched(it))
     }
 
     pub(super) fn revisions(&self) -> impl Iterator<Item = (&ExcerptKey, Revision)> {

@@ -38,6 +38,9 @@ pub(super) struct CacheSnapshot {
     /// Whether the running agent had lost its servers at the time of the write.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_outage: bool,
+    /// The revision that a server needs to update the cache. Zero before version 0.18.0.
+    #[serde(default)]
+    pub(super) revision_min: Revision,
     #[serde(default)]
     pub(super) excerpts: Vec<(ExcerptKey, Excerpt)>,
     /// The servers' RPC addresses. After a restart, the agent uses them until it has joined the
@@ -64,6 +67,9 @@ pub(super) struct CacheLogEntry {
     /// Whether the running agent had lost its servers at the time of the write.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_outage: bool,
+    /// The revision that a server needs to update the cache. Zero before version 0.18.0.
+    #[serde(default)]
+    pub(super) revision_min: Revision,
     /// Changes to the cached services, nodes and tokens, oldest first. Each one builds on the
     /// previous ones.
     #[serde(default)]

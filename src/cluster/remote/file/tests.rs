@@ -12,6 +12,7 @@ fn excerpt_change(name: &str, revision: u64) -> ExcerptChange {
 fn log_entry(revision: u64) -> CacheLogEntry {
     let servers = vec![([10, 0, 0, 1], 8300).into()];
     CacheLogEntry {
+        revision_min: Revision(revision),
         confirmed: Now(revision),
         changes: vec![excerpt_change("web", revision)],
         servers,

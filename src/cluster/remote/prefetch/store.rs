@@ -105,17 +105,26 @@ impl PrefetchStore {
         self.known != Revision(0) && self.cutoff.is_none() && !self.services.contains_key(name)
     }
 
-    /// Returns a revision up to which the stored data of a service includes every change, or `None`
-    /// if the service is not stored.
-    pub(in crate::remote) fn service_revision(&self, name: &ServiceName) -> Option<Revision> {
-        Some(self.services.get(name)?.revision.min(self.known).max(Revision(1)))
+    /// Returns the revision of a service's last change, or `None` if the service is not stored.
+    pub(in crate::remote) fn last_change_of(&self, name: &ServiceName) -> Option<Revision> {
+        Some(self.services.get(name)?.revision)
+    }
+
+    /// Returns whether a service that may run on the node has changed after `revision`.
+    pub(in crate::remote) fn has_node_newer_than(
+        &self,
+        name: &NodeName,
+        revision: Revision,
+    ) -> bool {
+        self.services.values().any(|it| revision < it.revision && it.may_have_node(name))
     }
 
     /// Deserializes a prefetched service into an `Excerpt`, so that it can be cached as if a server
     /// had just sent it.
     pub(in crate::remote) fn decode_service(&self, name: &ServiceName) -> Option<Excerpt> {
         let nodes: Vec<_> = self.services.get(name)?.decode()?.into_values().collect();
-        let revision = self.service_revision(name)?;
+        // A service that spans several pages may lack the changes after `known`.
+        let revision = self.last_change_of(name)?.min(self.known).max(Revision(1));
         (!nodes.is_empty()).then(|| Excerpt { revision, nodes, ..Excerpt::default() })
     }
 

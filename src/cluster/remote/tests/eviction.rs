@@ -31,16 +31,19 @@ async fn large_cache_shrinks_only_for_an_older_server_and_keeps_own_data() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_tokens_are_evicted_except_those_of_the_agent() {
+async fn idle_tokens_are_evicted_only_after_their_revocation() {
     let cluster = FakeCluster::new();
     let agent = cluster.start_agent(None, Now(0));
     agent.set_own_token("a");
     cluster.set_token("a", true);
     cluster.set_token("b", true);
-    let keys = ["a", "b", "anonymous"].map(|it| ExcerptKey::Token(SecretHash::from_secret(it)));
+    cluster.set_token("c", true);
+    let keys = ["a", "b", "c"].map(|it| ExcerptKey::Token(SecretHash::from_secret(it)));
     for key in &keys {
         assert_eq!(agent.cache.subscribe(key).await, Ok(SubscribeOutcome::Cached));
     }
+    cluster.revoke_token("a");
+    cluster.revoke_token("b");
     sleep(Duration::from_secs(5 * 3_600)).await;
     assert_eq!(keys.map(|key| agent.cache.is_cached(&key)), [true, false, true]);
     agent.stop().await;

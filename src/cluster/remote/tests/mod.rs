@@ -142,6 +142,11 @@ impl FakeCluster {
         }));
     }
 
+    fn revoke_token(&self, secret: &str) {
+        let accessor = format!("{secret:0>8}-0000-0000-0000-000000000001");
+        self.apply(serde_json::json!({"op": "acl_token_delete", "id": accessor}));
+    }
+
     /// Registers an instance with one check in the given status.
     fn register(&self, node: &str, service: &str, status: &str) -> Revision {
         self.apply(serde_json::json!({
@@ -213,10 +218,10 @@ impl RpcTransport for FakeTransport {
         };
         self.0.calls.fetch_add(1, Ordering::Relaxed);
         let server = &self.0.servers[&to];
-        let status = || PublisherStatus {
-            age: *self.0.age.lock().unwrap(),
-            level: *self.0.level.lock().unwrap(),
-            ..PublisherStatus::default()
+        let status = move || {
+            let (age, level) = (*self.0.age.lock().unwrap(), *self.0.level.lock().unwrap());
+            let is_leader = to == server_address(1) && age.is_zero();
+            PublisherStatus { age, is_leader, level, wants_new_call: false }
         };
         let mut request: message::SubscribeRequest = decode_message(&call.body).unwrap();
         if 2_048 < request.known.len() && status().level < Some(CommandLevel::TAKEOVER) {
@@ -244,6 +249,7 @@ impl RpcTransport for FakeTransport {
                     self.0.response_bytes.fetch_add(bytes, Ordering::Relaxed);
                     let mut response: message::SubscribeResponse = decode_message(&answer?)?;
                     response.has_baseline.take_if(|_| is_older);
+                    response.is_leader.take_if(|_| self.0.is_plain.load(Ordering::Relaxed));
                     response.prefetch_pause += *self.0.prefetch_pause.lock().unwrap();
                     Ok(encode_message(&response))
                 }
@@ -490,7 +496,7 @@ async fn cache_is_restored_from_file_without_servers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn idle_excerpts_are_evicted() {
+async fn idle_excerpts_are_evicted_if_they_are_prefetched() {
     let cluster = FakeCluster::new();
     cluster.register("own", "web", "passing");
     cluster.register("own", "db", "passing");
@@ -498,7 +504,12 @@ async fn idle_excerpts_are_evicted() {
     for key in [service_key("web"), service_key("db")] {
         assert_eq!(agent.cache.subscribe(&key).await, Ok(SubscribeOutcome::Cached));
     }
-    for _ in 0..10 {
+    sleep(Duration::from_secs(5 * 3_600)).await;
+    assert!(
+        agent.cache.is_cached(&service_key("web")) && agent.cache.is_cached(&service_key("db"))
+    );
+    agent.cache.configure_prefetch(prefetch::scope_with_limit(100));
+    for _ in 0..5 {
         sleep(Duration::from_secs(3_600)).await;
         assert!(agent.cache.is_cached(&service_key("web")));
     }

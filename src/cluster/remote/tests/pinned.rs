@@ -11,6 +11,7 @@ async fn subscribed_node_is_followed_from_before_it_exists_until_it_is_released(
     let cluster = FakeCluster::new();
     cluster.register("own", "db", "passing");
     let agent = cluster.start_agent(None, Now(0));
+    agent.cache.configure_prefetch(prefetch::scope_with_limit(100));
     wait_for_updates().await;
     let (own, other) = (NodeName::new("own").unwrap(), NodeName::new("n1").unwrap());
     let proposer = RemoteProposer::new(agent.cache.clone(), own, Vec::new, Duration::ZERO);

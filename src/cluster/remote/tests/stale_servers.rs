@@ -37,24 +37,56 @@ async fn leaderless_servers_respond_and_report_age() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn cache_resyncs_with_recreated_cluster() {
-    let cluster = FakeCluster::new();
-    for _ in 0..9 {
-        cluster.register("n1", "web", "passing");
-        cluster.register("n1", "web", "critical");
+async fn only_a_leader_makes_the_cache_go_back() {
+    for is_older_version in [false, true] {
+        let cluster = FakeCluster::new();
+        cluster.is_plain.store(is_older_version, Ordering::Relaxed);
+        cluster.register("own", "web", "critical");
+        let before = cluster.catalog.lock().unwrap().clone();
+        cluster.register("own", "web", "passing");
+        let agent = cluster.start_agent(None, Now(0));
+        assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+        restart_without_a_leader(&cluster, before).await;
+        assert_eq!(agent.format_services(), "web: own passing\n");
+        assert_eq!(agent.cache.time_since_last_confirmation().as_secs(), 61);
+        *cluster.age.lock().unwrap() = Duration::ZERO;
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(agent.format_services(), "web: own critical\n");
+        assert!(agent.cache.is_confirmed());
+        agent.stop().await;
     }
-    let agent = cluster.start_agent(None, Now(0));
-    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+}
+
+#[tokio::test(start_paused = true)]
+async fn revoked_token_stays_revoked_across_a_restart() {
+    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+    let (file, secret) = (dir.path().join("held"), SecretHash::from_secret("a"));
+    cluster.set_token("a", true);
+    let before = cluster.catalog.lock().unwrap().clone();
+    let agent = cluster.start_agent(Some(file.clone()), Now(0));
+    agent.cache.subscribe(&ExcerptKey::Token(secret)).await.unwrap();
+    cluster.revoke_token("a");
+    restart_without_a_leader(&cluster, before).await;
+    agent.stop().await;
+    let agent = cluster.start_agent(Some(file), Now(70_000));
+    sleep(Duration::from_secs(60)).await;
+    assert!(agent.cache.is_cached(&ExcerptKey::Token(secret)));
+    assert!(agent.cache.reader().load().grants_for_secret(secret).is_none());
+    agent.stop().await;
+}
+
+/// Restarts the servers with an older catalog, and lets them run for a minute.
+async fn restart_without_a_leader(cluster: &FakeCluster, catalog: Catalog) {
     wait_for_updates().await;
     cluster.set_servers_up(false);
-    *cluster.catalog.lock().unwrap() = Catalog::default();
-    cluster.register("n2", "web", "passing");
+    wait_for_updates().await;
+    *cluster.age.lock().unwrap() = Duration::from_secs(3_600);
+    for server in cluster.servers.values() {
+        server.publisher.publish_and_wake_all(View::new(catalog.clone()));
+    }
+    *cluster.catalog.lock().unwrap() = catalog;
     cluster.set_servers_up(true);
     sleep(Duration::from_secs(60)).await;
-    agent.assert_services(expect![[r#"
-        web: n2 passing
-    "#]]);
-    agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]

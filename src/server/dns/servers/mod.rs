@@ -13,7 +13,9 @@ use hickory_proto::rr::Record;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVER_ANSWER_CACHE_BYTES_MAX};
 use lictor_base::model::number::Revision;
-use lictor_cluster::remote::{CatalogCache, ResolveRequest, SubscribeOutcome, encode_message};
+use lictor_cluster::remote::{
+    CatalogCache, ReplyVersion, ResolveRequest, SubscribeOutcome, encode_message,
+};
 use lictor_dns::forward::ServerQuery;
 use lictor_dns::responder::upstream::{
     ExcerptMiss, UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult,
@@ -29,13 +31,16 @@ use crate::dns::caller::ForwardedCaller;
 pub(in crate::dns) struct ServerResolver {
     pub(in crate::dns) cache: CatalogCache,
     /// The last reply from a lictor server to each forwarded DNS question. It is served only while
-    /// no server is reachable.
+    /// no server is reachable, or the server has older data.
     replies: Cache<UpstreamQuery, CachedReply, ReplyWeighter>,
 }
 
 #[derive(Clone)]
 struct CachedReply {
     bytes: Bytes,
+    version: ReplyVersion,
+    /// Whether the name no longer exists. It may return, so this reply only overrides older ones.
+    is_denial: bool,
     received_at: Instant,
     /// Hash of the DNS token's permissions when the reply was received. The reply is not reused
     /// once the permissions differ.
@@ -99,12 +104,13 @@ impl ServerResolver {
             selection: None,
             format: None,
             nonce,
+            wants_revision: false,
         };
-        self.cache.forward_dns_query(&request, UPDATE_TIMEOUT).await.ok()
+        self.cache.forward_dns_query(&request, UPDATE_TIMEOUT).await.ok().map(|(reply, _)| reply)
     }
 
-    /// Forwards a question to a server. If no server responds, returns the cached reply marked as
-    /// stale.
+    /// Forwards a question to a server. If none responds, or its data is older than the cached
+    /// reply, returns that reply marked as stale.
     pub(in crate::dns) async fn resolve_through_server(
         &self,
         upstream_query: &UpstreamQuery,
@@ -121,14 +127,12 @@ impl ServerResolver {
                 .get(upstream_query)
                 .filter(|cached| cached.permissions_hash == permissions_hash)
         };
-        let stale_answer = || {
-            let cached = cached()?;
-            let answer = query.parse_reply(&cached.bytes)?;
-            Some(UpstreamResult::Answered(Arc::new(mark_stale_and_zero_ttls(
-                answer,
-                cached.received_at,
-            ))))
+        let repeat = |cached: CachedReply| {
+            let answer =
+                mark_stale_and_zero_ttls(query.parse_reply(&cached.bytes)?, cached.received_at);
+            Some(UpstreamResult::Answered(Arc::new(answer)))
         };
+        let stale_answer = || cached().filter(|it| !it.is_denial).and_then(repeat);
         // A new cluster may not have the name yet.
         if self.cache.is_switching_cluster()
             && let Some(answer) = stale_answer()
@@ -137,24 +141,30 @@ impl ServerResolver {
         }
         // If the servers already appear to be unreachable and an earlier reply is cached, use a
         // short timeout, so that the cached reply is served quickly.
-        let is_outage =
-            STALE_AGE_MIN <= self.cache.time_since_last_confirmation() && cached().is_some();
+        let before = cached();
+        let is_outage = STALE_AGE_MIN <= self.cache.time_since_last_confirmation()
+            && before.as_ref().is_some_and(|it| !it.is_denial);
         let time_limit = if is_outage { OUTAGE_TIMEOUT } else { FIRST_EXCERPT_TIMEOUT };
         match self.cache.forward_dns_query(&request, time_limit).await {
-            Ok(bytes) => {
+            Ok((bytes, version)) => {
+                if let Some(newer) =
+                    before.filter(|it| version.is_older_than(it.version)).and_then(repeat)
+                {
+                    return newer;
+                }
                 let Some(answer) = query.parse_reply(&bytes) else {
                     return UpstreamResult::Failed(UpstreamError::Useless);
                 };
-                // Do not cache NXDOMAIN: queries for random names would evict real ones, and the
-                // name may exist later. Do cache NODATA: resolvers wait for the empty AAAA answer
-                // before they use the A record, so both are needed during an outage.
-                if answer.rcode == ResponseCode::NXDomain && answer.answers.is_empty() {
-                    self.replies.remove(upstream_query);
-                } else {
-                    self.replies.insert(
-                        upstream_query.clone(),
-                        CachedReply { bytes, received_at: Instant::now(), permissions_hash },
-                    );
+                // NXDOMAIN only replaces an entry, because queries for random names would evict real
+                // ones. Do cache NODATA: resolvers wait for the empty AAAA answer before they use the A
+                // record, so both are needed during an outage.
+                let is_denial = answer.rcode == ResponseCode::NXDomain && answer.answers.is_empty();
+                let current = self.replies.peek(upstream_query);
+                if current.map_or(!is_denial, |it| !version.is_older_than(it.version)) {
+                    let received_at = Instant::now();
+                    let reply =
+                        CachedReply { bytes, version, is_denial, received_at, permissions_hash };
+                    self.replies.insert(upstream_query.clone(), reply);
                 }
                 UpstreamResult::Answered(Arc::new(answer))
             }

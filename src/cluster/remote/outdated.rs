@@ -1,0 +1,80 @@
+//! Keeps a server that lags behind, or that has been down, from replacing newer cached data.
+//!
+//! The subscription covers all cached entries, so it requires the highest revision that has changed
+//! the cache. A first fetch may use any server, unless the agent has newer data about that name.
+
+use lictor_base::model::number::Revision;
+use lictor_state::catalog::excerpt::NodeExcerpt;
+use lictor_state::catalog::{Excerpt, ExcerptKey};
+
+use crate::remote::message::SubscribeResponse;
+use crate::remote::state::CatalogCacheState;
+
+/// The result of comparing a server's complete data for a key with what the agent already knows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ExcerptAge {
+    Usable,
+    Outdated,
+    /// The prefetch shows that the service no longer exists.
+    Deleted,
+}
+
+impl CatalogCacheState {
+    /// Returns whether `response` is older than some cached data. Early versions send no revision.
+    pub(super) fn is_ahead_of(&self, response: &SubscribeResponse) -> bool {
+        response.revision != Revision(0) && response.revision < self.revision_min
+    }
+
+    /// Returns the revision that a server needs to replace the prefetched copy of a service.
+    pub(super) fn prefetched_revision(&self, key: &ExcerptKey) -> Revision {
+        let ExcerptKey::Service(name) = key else { return Revision(0) };
+        // The copy may still come from an earlier cluster, whose revisions are unrelated.
+        let changed = self.prefetcher.store.last_change_of(name);
+        changed.map_or(Revision(0), |it| it.min(self.revision_min).max(Revision(1)))
+    }
+
+    pub(super) fn compare_with_known_data(
+        &self,
+        key: &ExcerptKey,
+        excerpt: &Excerpt,
+        response: &SubscribeResponse,
+    ) -> ExcerptAge {
+        if !self.is_ahead_of(response) {
+            return ExcerptAge::Usable;
+        }
+        let (server, store) = (response.revision, &self.prefetcher.store);
+        let is_outdated = match key {
+            _ if server < self.excerpts.revision(key) => true,
+            ExcerptKey::Token(_) => self.excerpts.revision(key) != Revision(0),
+            ExcerptKey::Node(name) => {
+                self.excerpts.has_node_newer_than(name, server)
+                    || store.has_node_newer_than(name, server)
+            }
+            ExcerptKey::Service(name) => {
+                let view = self.excerpts.view();
+                let local = view.service(name.folded());
+                let is_unknown = local.is_none() && self.excerpts.revision(key) == Revision(0);
+                if is_unknown && server < store.known && store.is_known_absent(name) {
+                    return ExcerptAge::Deleted;
+                }
+                let mut instances = local.into_iter().flat_map(|it| it.instances.values());
+                server < self.prefetched_revision(key)
+                    || instances.any(|it| server < it.service.modify_revision)
+                    || excerpt.nodes.iter().any(|node| self.contradicts(node, response))
+            }
+        };
+        if is_outdated { ExcerptAge::Outdated } else { ExcerptAge::Usable }
+    }
+
+    /// Returns whether a server may list instances that are gone, which could leave their service
+    /// without any. A server with a leader will soon catch up, so any newer data rejects it.
+    fn contradicts(&self, listed: &NodeExcerpt, response: &SubscribeResponse) -> bool {
+        let name = &listed.node.name;
+        if response.age.is_none() {
+            return self.excerpts.has_node_newer_than(name, response.revision);
+        }
+        let view = self.excerpts.view();
+        response.revision < self.excerpts.revision(&ExcerptKey::Node(name.clone()))
+            && listed.services.iter().any(|it| view.instance(name, &it.id).is_none())
+    }
+}
