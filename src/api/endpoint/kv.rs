@@ -23,7 +23,7 @@ use crate::json::kv::{KvPairJson, LossyKey};
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, ListRead, TopicScope};
 use crate::read::scan::SharedCall;
-use crate::relay::cache::{REPEATABLE_HEADER, REPEATABLE_PARAM};
+use crate::relay::cache::{REPEATABLE_HEADER, REPEATABLE_PARAM, REPEATABLE_PREFIX_PARAM};
 use crate::request::body::read_kv_value;
 use crate::request::call::{ApiCall, ReadOptions};
 use crate::request::guard::PermissionExt as _;
@@ -113,7 +113,13 @@ fn repeatable_header<'a>(
     call: &ReadInputs,
     mut entries: impl Iterator<Item = &'a Arc<KvPair>>,
 ) -> Option<(HeaderName, HeaderValue)> {
-    (call.params.has(REPEATABLE_PARAM) && !entries.any(|it| it.is_used_for_locking()))
+    let mut prefixes: Vec<_> = call.params.all_values(REPEATABLE_PREFIX_PARAM).collect();
+    prefixes.extend(call.params.has(REPEATABLE_PARAM).then_some(""));
+    let is_repeatable = |pair: &Arc<KvPair>| {
+        !pair.is_used_for_locking()
+            && prefixes.iter().any(|it| pair.key.as_bytes().starts_with(it.as_bytes()))
+    };
+    (!prefixes.is_empty() && entries.all(is_repeatable))
         .then(|| (HeaderName::from_static(REPEATABLE_HEADER), HeaderValue::from_static("true")))
 }
 

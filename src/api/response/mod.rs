@@ -147,6 +147,7 @@ pub(crate) fn set_cache_status(headers: &mut HeaderMap, cache: Option<CacheStatu
         None => {}
         Some(CacheStatus::Miss) => {
             headers.insert(CACHE, HeaderValue::from_static("MISS"));
+            headers.remove(header::AGE);
         }
         Some(CacheStatus::Hit { age }) => {
             headers.insert(CACHE, HeaderValue::from_static("HIT"));
@@ -239,7 +240,7 @@ pub(crate) const DEFAULT_ACL_POLICY: HeaderName =
 /// How a read was served. Consul's other value is `streaming`, which lictor does not have.
 const QUERY_BACKEND: HeaderName = HeaderName::from_static("x-consul-query-backend");
 
-const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
+pub(crate) const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 
 /// Milliseconds since the last contact with the leader.
 pub(crate) const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");

@@ -35,6 +35,7 @@ use crate::read::list::{BlockingQuery, TopicScope, respond_json};
 use crate::read::near::build_near_context;
 use crate::read::scan::{Scan, SharedCall};
 use crate::read::topics::service_key_and_topics;
+use crate::relay::cache::REVISION_HEADER;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadOptions, parse_bool};
 use crate::request::guard::deny_unless;
@@ -255,10 +256,11 @@ impl QueryExecution<'_> {
             let executed = executed.with_failover_count(self.failovers);
             let executed =
                 if is_service_visible { executed } else { executed.without_service_name() };
-            Ok(QueryResponse {
-                response: index.json_response(call, &executed)?,
-                is_empty: translated.is_empty(),
-            })
+            let mut response = index.json_response(call, &executed)?;
+            if index.cache.is_some() && call.agent().is_some() {
+                response.headers_mut().insert(REVISION_HEADER, view.revision().0.into());
+            }
+            Ok(QueryResponse { response, is_empty: translated.is_empty() })
         };
         let (_, topics) = service_key_and_topics(&query.service.service);
         Scan::new(api, call, &topics).run_alone(respond).await

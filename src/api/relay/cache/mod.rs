@@ -10,11 +10,16 @@
 //! - An entry belongs to one token, and is used only while that token has the same rules.
 //! - An entry exists before its request is sent. A write that overlaps the request removes the
 //!   entry, so the response is not stored.
+//! - A server without a leader never replaces or removes an entry that has a higher index.
 //! - Keys have their own table, so that `?cached` reads cannot evict them.
 
 mod read;
 
+mod fetch;
+
 mod table;
+
+mod stored;
 
 mod refresh;
 
@@ -23,8 +28,8 @@ mod writes;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use axum::http::StatusCode;
-use axum::response::{IntoResponse as _, Response};
+use axum::http::HeaderName;
+use axum::response::Response;
 use futures_util::FutureExt as _;
 use lictor_base::model::report::consumers::{ConsumerLog, LookupProtocol, LookupRecorder};
 use lictor_base::util::lock::lock;
@@ -33,9 +38,8 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use self::read::CachedRead;
 use self::read::ReadKind;
-use self::table::{CacheTable, Entry, EntryState, Refresh, StoredResponse};
+use self::table::{CacheTable, Entry, EntryState, Refresh};
 pub(crate) use self::writes::{can_change_cached_keys, relay_key_write};
-use crate::error::ApiError;
 use crate::read::blocking::wait_for_change;
 use crate::read::revocation::{unless_permissions_change, watch_default_token};
 use crate::request::cache_control::CacheStatus;
@@ -165,44 +169,6 @@ impl CachedRead {
         }
     }
 
-    /// Returns a server's response, as an error if the entry may be served in its place.
-    async fn fetch_and_store(
-        &self,
-        entry: &Arc<Entry>,
-        blocking: Option<&BlockingOptions>,
-    ) -> Result<Response, Response> {
-        let mut response = self.send(blocking).await;
-        let is_storable = match (response.status(), self.kind) {
-            (StatusCode::INTERNAL_SERVER_ERROR, _) => return Err(response),
-            (StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE, _) => {
-                return Ok(response);
-            }
-            (_, ReadKind::Key) => response.headers_mut().remove(REPEATABLE_HEADER).is_some(),
-            (status, _) => status == StatusCode::OK,
-        };
-        let buffered =
-            if is_storable { StoredResponse::read(response).await } else { Ok(Err(response)) };
-        match buffered.map_err(|error| ApiError::from(error).into_response())? {
-            Ok(stored) => {
-                let status = match stored.initial_age() {
-                    _ if self.kind == ReadKind::Key => None,
-                    age if age.as_secs() == 0 => Some(CacheStatus::Miss),
-                    age => Some(CacheStatus::Hit { age }),
-                };
-                let response = stored.to_response(status, self.peer);
-                // The refreshing query would not notice if the data returned to its own version.
-                if entry.state().refresh != Refresh::Current {
-                    lock(self.table()).store(&self.key, entry, stored);
-                }
-                Ok(response)
-            }
-            Err(response) => {
-                lock(self.table()).remove(&self.key, entry);
-                Ok(response)
-            }
-        }
-    }
-
     /// Returns the entry's response if it has one, and `is_allowed` accepts its age.
     fn repeat_if(&self, entry: &Entry, is_allowed: impl Fn(Duration) -> bool) -> Option<Response> {
         let (outage, state) = (self.outage_duration(), entry.state());
@@ -240,8 +206,15 @@ impl CachedRead {
 /// The parameter with which a client agent asks whether it may repeat a read of keys.
 pub(crate) const REPEATABLE_PARAM: &str = "check-repeatable";
 
+/// Replaces [`REPEATABLE_PARAM`] if the keys must also start with one of this parameter's values.
+/// Servers up to 0.17.0 ignore it, and so confirm nothing.
+pub(crate) const REPEATABLE_PREFIX_PARAM: &str = "check-repeatable-prefix";
+
 /// The header with which a server confirms that no key of its response is used as a lock.
 pub(crate) const REPEATABLE_HEADER: &str = "x-lictor-repeatable";
+
+/// Orders the results of a prepared query, whose `X-Consul-Index` is always 1.
+pub(crate) const REVISION_HEADER: HeaderName = HeaderName::from_static("x-lictor-revision");
 
 /// Also the time in which a server without a leader can answer before the entry is served.
 const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(300);

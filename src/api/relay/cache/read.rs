@@ -1,6 +1,7 @@
 //! Recognizes the reads that a client agent can cache, and builds their requests to a server.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use axum::body::Bytes;
 use axum::http::request::Parts;
@@ -13,11 +14,12 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::report::consumers::{LookupName, TOOL_HEADER};
 use lictor_base::model::time::parse_duration;
 use lictor_state::acl::TokenWatch;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::Api;
 use crate::error::ApiError;
-use crate::relay::cache::REPEATABLE_PARAM;
 use crate::relay::cache::table::CacheKey;
+use crate::relay::cache::{REPEATABLE_PARAM, REPEATABLE_PREFIX_PARAM};
 use crate::relay::{
     RelayBody, RelayError, build_forwarded_request_head, local_agent_forwarding_info,
 };
@@ -87,13 +89,22 @@ impl CachedRead {
             (is_query || route.ends_with("/service/")) && !head.headers.contains_key(TOOL_HEADER);
         let name =
             is_consumer.then(|| ServiceName::new(&decode_percent_lossy(name)).ok()).flatten();
+        let is_prefix = params.has("recurse") || params.has("keys");
+        let mut target = format!("{}?{}", head.uri.path(), params.to_query_string());
+        if kind == ReadKind::Key {
+            target += &ask_whether_repeatable(
+                &api.services.rules.load().kv_fallback_prefixes,
+                &kv_path,
+                is_prefix,
+            )?;
+        }
         let key = CacheKey {
-            target: format!("{}?{}", head.uri.path(), params.to_query_string()),
+            target,
             secret: None,
             accepts_gzip: client_accepts_gzip(&head.headers),
             client: is_query.then(|| client_address(&head.headers, peer)),
             kv_path,
-            is_prefix: params.has("recurse") || params.has("keys"),
+            is_prefix,
         };
         Some(Self {
             api: api.clone(),
@@ -107,6 +118,12 @@ impl CachedRead {
             control,
             principal,
         })
+    }
+
+    /// Returns this read with `max-age=0`, which fails at a server that has lost the leader.
+    pub(super) fn confirmed_by_leader(&self) -> Self {
+        let control = CacheControl { age_max: Some(Duration::ZERO), ..CacheControl::default() };
+        Self { control, ..self.clone() }
     }
 
     pub(super) fn uses_default_token(&self) -> bool {
@@ -141,13 +158,10 @@ impl CachedRead {
 
     fn build_request(&self, blocking: Option<&BlockingOptions>) -> Request<()> {
         let ((mut head, ()), target) = (Request::new(()).into_parts(), &self.key.target);
-        let mut uri = match blocking {
+        let uri = match blocking {
             Some(it) => format!("{target}&index={}&wait={}ns", it.index.0, it.wait.as_nanos()),
             None => target.clone(),
         };
-        if self.kind == ReadKind::Key {
-            uri.extend(["&", REPEATABLE_PARAM]);
-        }
         // Cannot fail: the path was part of a URI, the parameters are encoded, and both are short.
         head.uri = uri.parse().unwrap_or_default();
         let headers = [
@@ -180,15 +194,25 @@ fn classify(api: &Api, route: &str, suffix: &str, head: &Parts) -> Option<(ReadK
     }
     match route {
         KV_ROUTE if !rules.kv_fallback_prefixes.is_empty() => {
-            let path = decode_percent_bytes(suffix, "path").ok()?;
-            let is_listed =
-                rules.kv_fallback_prefixes.iter().any(|it| path.starts_with(it.as_bytes()));
-            is_listed.then_some((ReadKind::Key, path))
+            Some((ReadKind::Key, decode_percent_bytes(suffix, "path").ok()?))
         }
         _ if !query.contains("cached") => None,
         QUERY_ROUTE | "/v1/catalog/datacenters" => Some((ReadKind::Expiring, Vec::new())),
         _ => REFRESHED_ROUTES.contains(&route).then(|| (ReadKind::Refreshed, Vec::new())),
     }
+}
+
+/// Returns the parameters to append to a read of `path`, or `None` if it can have no `listed` keys.
+fn ask_whether_repeatable(listed: &[String], path: &[u8], is_prefix: bool) -> Option<String> {
+    if listed.iter().any(|it| path.starts_with(it.as_bytes())) {
+        return Some(format!("&{REPEATABLE_PARAM}"));
+    }
+    let mut params = String::new();
+    for prefix in listed.iter().filter(|it| is_prefix && it.as_bytes().starts_with(path)) {
+        params.extend(["&", REPEATABLE_PREFIX_PARAM, "="]);
+        params.extend(utf8_percent_encode(prefix, NON_ALPHANUMERIC));
+    }
+    (1..=CACHED_URL_BYTES_MAX).contains(&params.len()).then_some(params)
 }
 
 const QUERY_ROUTE: &str = "/v1/query/";

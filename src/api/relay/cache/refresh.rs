@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep};
 use crate::read::revocation::unless_permissions_change;
 use crate::relay::cache::OUTAGE_POLL_INTERVAL;
 use crate::relay::cache::read::{CachedRead, ReadKind};
-use crate::relay::cache::table::{Entry, Refresh, StoredResponse};
+use crate::relay::cache::stored::StoredResponse;
+use crate::relay::cache::table::{Entry, Refresh};
 use crate::relay::{RelayBody, RelayError};
-use crate::request::cache_control::CacheControl;
 use crate::request::call::BlockingOptions;
 
 impl CachedRead {
@@ -34,9 +34,7 @@ impl CachedRead {
         }
         let is_fresh = state.age(None).as_secs() == 0;
         entry.set_refresh(if is_fresh { Refresh::Current } else { Refresh::Failing }, None);
-        let mut read = self.clone();
-        // With `max-age=0`, the query fails at a server that has lost the leader.
-        read.control = CacheControl { age_max: Some(Duration::ZERO), ..CacheControl::default() };
+        let mut read = self.confirmed_by_leader();
         read.has_token_changed = false;
         tasks.spawn(in_current_sim_process(read.refresh(Arc::clone(entry))));
     }
@@ -98,9 +96,13 @@ impl CachedRead {
     ) -> Result<Option<StoredResponse>, RelayError> {
         let response = self.relay(Some(options), RelayBody::EmptyWithoutRetries).await?;
         match response.status() {
-            StatusCode::OK => Ok(StoredResponse::read(response).await?.ok()),
+            StatusCode::OK => {
+                Ok(StoredResponse::read(response, None).await?.ok().map(|(stored, _)| stored))
+            }
             StatusCode::TOO_MANY_REQUESTS => Err(RelayError::Busy),
             status if status.is_server_error() => Err(RelayError::NoServers),
+            // An outdated server may not know the token yet.
+            _ if self.outage_duration().is_some() => Err(RelayError::NoServers),
             _ => Ok(None),
         }
     }

@@ -5,23 +5,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes, HttpBody as _};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use axum::response::Response;
-use futures_util::{StreamExt as _, stream};
-use lictor_base::model::limits::{
-    CACHED_RESPONSE_BYTES_MAX, RESPONSE_CACHE_BYTES_MAX, RESPONSE_CACHE_ENTRIES_MAX,
-};
+use lictor_base::model::limits::{RESPONSE_CACHE_BYTES_MAX, RESPONSE_CACHE_ENTRIES_MAX};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::TokenSecret;
 use lictor_state::acl::Authorizer;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 
-use crate::relay::RelayError;
-use crate::request::cache_control::CacheStatus;
-use crate::response::budget::reserve_response_memory;
-use crate::response::{INDEX, LAST_CONTACT, set_cache_status};
+use crate::relay::cache::stored::{StoredResponse, age_of, index_of};
 
 #[derive(Default)]
 pub(super) struct CacheTable {
@@ -54,12 +45,16 @@ pub(super) struct Entry {
     /// The token's permissions when the entry was created.
     pub(super) acl: Authorizer,
     state: watch::Sender<EntryState>,
+    /// Held while a response is buffered for this entry.
+    pub(super) buffering: Mutex<()>,
 }
 
 #[derive(Clone)]
 pub(super) struct EntryState {
     /// `None` before the first response, and after the entry's removal.
     pub(super) response: Option<Arc<StoredResponse>>,
+    /// Counts the stored responses.
+    pub(super) version: u64,
     pub(super) refresh: Refresh,
     /// The response had the age `known_age` at `known_at`.
     known_at: Instant,
@@ -74,12 +69,6 @@ pub(super) enum Refresh {
     Current,
 }
 
-pub(super) struct StoredResponse {
-    status: StatusCode,
-    headers: HeaderMap,
-    body: Bytes,
-}
-
 impl CacheTable {
     /// Replaces an entry that was created with other permissions.
     pub(super) fn find_or_insert(&mut self, key: &CacheKey, acl: &Authorizer) -> Arc<Entry> {
@@ -91,11 +80,16 @@ impl CacheTable {
         self.remove_key(key);
         let state = EntryState {
             response: None,
+            version: 0,
             refresh: Refresh::Stopped,
             known_at: now,
             known_age: Duration::ZERO,
         };
-        let entry = Arc::new(Entry { acl: acl.clone(), state: watch::Sender::new(state) });
+        let entry = Arc::new(Entry {
+            acl: acl.clone(),
+            state: watch::Sender::new(state),
+            buffering: Mutex::default(),
+        });
         let bytes = key.overhead_bytes();
         self.make_room(bytes);
         self.bytes += bytes;
@@ -114,7 +108,8 @@ impl CacheTable {
         let bytes = key.overhead_bytes() + response.body.len();
         self.bytes = self.bytes + bytes - std::mem::replace(&mut slot.bytes, bytes);
         entry.state.send_modify(|state| {
-            (state.known_at, state.known_age) = (Instant::now(), response.initial_age());
+            (state.known_at, state.known_age) = (Instant::now(), age_of(&response.headers));
+            state.version += 1;
             state.response = Some(Arc::new(response));
         });
         self.make_room(0);
@@ -214,7 +209,7 @@ impl Entry {
 
 impl EntryState {
     pub(super) fn index(&self) -> Revision {
-        Revision(self.response.as_ref().map_or(0, |it| it.number_in_header(&INDEX)))
+        self.response.as_ref().map_or(Revision(0), |it| index_of(&it.headers))
     }
 
     /// Returns the time since the response was last known to be current. `outage` is the time for
@@ -229,63 +224,19 @@ impl EntryState {
     }
 }
 
-impl StoredResponse {
-    /// Buffers a response. The inner error is an equivalent response, if the body is too large.
-    pub(super) async fn read(response: Response) -> Result<Result<Self, Response>, RelayError> {
-        if (CACHED_RESPONSE_BYTES_MAX as u64) < response.body().size_hint().lower() {
-            return Ok(Err(response));
-        }
-        let (head, body) = response.into_parts();
-        let (mut chunks, mut body) = (body.into_data_stream(), Vec::new());
-        while let Some(chunk) = chunks.next().await {
-            body.extend_from_slice(&chunk.map_err(|_| RelayError::ConnectionLost)?);
-            if CACHED_RESPONSE_BYTES_MAX < body.len() {
-                let chunks = stream::iter([Ok(body.into())]).chain(chunks);
-                return Ok(Err(Response::from_parts(head, Body::from_stream(chunks))));
-            }
-        }
-        // Copy the values, because slices would keep the connection's read buffer alive.
-        let headers =
-            head.headers.iter().filter(|(name, _)| ![header::DATE, header::AGE].contains(name));
-        let headers = headers.filter_map(|(name, it)| {
-            Some((name.clone(), HeaderValue::from_bytes(it.as_bytes()).ok()?))
-        });
-        Ok(Ok(Self {
-            status: head.status,
-            headers: headers.collect(),
-            body: body.into_boxed_slice().into(),
-        }))
-    }
-
-    /// Returns by how much the server lagged behind the leader.
-    pub(super) fn initial_age(&self) -> Duration {
-        Duration::from_millis(self.number_in_header(&LAST_CONTACT))
-    }
-
-    pub(super) fn to_response(&self, cache: Option<CacheStatus>, client: IpAddr) -> Response {
-        let mut response = Response::new(Body::from(self.body.clone()));
-        (*response.status_mut(), *response.headers_mut()) = (self.status, self.headers.clone());
-        set_cache_status(response.headers_mut(), cache);
-        reserve_response_memory(client, response)
-    }
-
-    fn number_in_header(&self, name: &HeaderName) -> u64 {
-        self.headers.get(name).and_then(|it| it.to_str().ok()?.parse().ok()).unwrap_or_default()
-    }
-}
-
 /// The estimated size of an entry with its headers.
 const ENTRY_BYTES: usize = 3_000;
 
 #[tokio::test(start_paused = true)]
 async fn scan_stays_within_the_limits_and_displaces_no_regular_read() {
-    for body in [Bytes::new(), Bytes::from(vec![0; 100_000])] {
+    for body in [0, 100_000].map(|bytes| axum::body::Bytes::from(vec![0; bytes])) {
         let (mut table, mut entries) = (CacheTable::default(), Vec::new());
         for number in [0].into_iter().chain(0..10_000) {
             let key = CacheKey { target: number.to_string(), ..CacheKey::default() };
             let entry = table.find_or_insert(&key, &Authorizer::allow_all());
-            let (status, headers) = Default::default();
-            table.store(&key, &entry, StoredResponse { status, headers, body: body.clone() });
+            let mut response = StoredResponse::default();
+            response.body = body.clone();
+            table.store(&key, &entry, response);
             entries.push(entry);
             assert!(table.slots.len() <= RESPONSE_CACHE_ENTRIES_MAX);
             assert!(table.bytes <= RESPONSE_CACHE_BYTES_MAX);

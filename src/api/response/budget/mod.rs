@@ -32,8 +32,9 @@ fn reserve_from_response_budget(
     if bytes <= HTTP_UNREAD_EXEMPT_BYTES {
         return response;
     }
-    match budget.reserve(client, bytes) {
-        Ok(reservation) => response.map(|body| hold_guard_until_sent(body, reservation)),
+    let mut reservation = BudgetReservation { budget, client, bytes: 0 };
+    match reservation.grow_to(bytes) {
+        Ok(()) => response.map(|body| hold_guard_until_sent(body, reservation)),
         Err(error) => error.into_response(),
     }
 }
@@ -50,18 +51,26 @@ struct UnreadBytes {
 }
 
 /// One response's share of the budget, released on drop.
-struct BudgetReservation {
+pub(crate) struct BudgetReservation {
     budget: &'static ResponseBudget,
     client: IpAddr,
     bytes: u64,
 }
 
-impl ResponseBudget {
-    fn reserve(&'static self, client: IpAddr, bytes: u64) -> Result<BudgetReservation, ApiError> {
+impl BudgetReservation {
+    pub(crate) fn empty(client: IpAddr) -> Self {
+        Self { budget: &RESPONSE_BUDGET, client, bytes: 0 }
+    }
+
+    /// Extends the reservation to a response of `size` bytes, unless such a response is exempt.
+    pub(crate) fn grow_to(&mut self, size: u64) -> Result<(), ApiError> {
+        if size <= HTTP_UNREAD_EXEMPT_BYTES {
+            return Ok(());
+        }
         // A response larger than the per-client limit could never be reserved, so count it as
         // exactly that limit.
-        let bytes = bytes.min(HTTP_CLIENT_UNREAD_BYTES_MAX);
-        let mut unread_bytes = self.lock();
+        let bytes = size.min(HTTP_CLIENT_UNREAD_BYTES_MAX).saturating_sub(self.bytes);
+        let (client, mut unread_bytes) = (self.client, self.budget.lock());
         let client_bytes = unread_bytes.by_client.get(&client).copied().unwrap_or(0);
         if HTTP_CLIENT_UNREAD_BYTES_MAX < client_bytes + bytes {
             return Err(ApiError::Busy(
@@ -74,9 +83,12 @@ impl ResponseBudget {
         }
         unread_bytes.total += bytes;
         unread_bytes.by_client.insert(client, client_bytes + bytes);
-        Ok(BudgetReservation { budget: self, client, bytes })
+        self.bytes += bytes;
+        Ok(())
     }
+}
 
+impl ResponseBudget {
     fn lock(&self) -> std::sync::MutexGuard<'_, UnreadBytes> {
         lock(&self.0)
     }
