@@ -1,8 +1,9 @@
 //! Records the simulated writes to service instances and the service lookups on client agents, and
-//! checks that no write was lost and no healthy service was missing.
+//! checks that no write was lost, no healthy service was missing, and no answer went back in time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceId};
@@ -62,6 +63,10 @@ pub(super) struct AgentRead {
     pub(super) healthy: usize,
     /// The revision of the agent's cache.
     pub(super) revision: Revision,
+    /// The highest number in the ID of an instance, which for `STEADY_SERVICE` only grows.
+    pub(super) newest: Option<u32>,
+    /// When the agent's process started. A killed agent loses the last changes to its cache.
+    pub(super) process: Duration,
 }
 
 /// A service that has at least one healthy instance throughout the run.
@@ -108,8 +113,8 @@ impl AgentHistory {
                 ));
             }
         }
-        // A server that restarts without a leader serves its stored catalog, which may lack the
-        // writes of its last moments and so predate the service.
+        // A server that restarts without a leader serves its stored catalog, which may predate
+        // the service. An agent without newer data may use it.
         let absent = |read: &&AgentRead| {
             read.service == STEADY_SERVICE
                 && read.healthy == 0
@@ -118,6 +123,14 @@ impl AgentHistory {
         for read in self.reads.iter().filter(absent) {
             violations
                 .push(format!("an agent is missing a service that was always healthy: {read}"));
+        }
+        let mut latest = BTreeMap::new();
+        for read in self.reads.iter().filter(|read| read.service == STEADY_SERVICE) {
+            let before = latest.insert((read.agent, read.process), read.newest).flatten();
+            if read.newest < before {
+                let now = read.newest;
+                violations.push(format!("an agent went back from {before:?} to {now:?}: {read}"));
+            }
         }
         violations
     }
@@ -237,7 +250,7 @@ impl fmt::Display for InstanceWrite {
 
 impl fmt::Display for AgentRead {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { agent, service, started, ended, healthy, revision: _ } = self;
+        let Self { agent, service, started, ended, healthy, .. } = self;
         let (from, to) = (GoDuration(started.time), GoDuration(ended.time));
         write!(out, "{from} to {to}, a{agent} has {healthy} healthy instances of {service}")
     }

@@ -49,6 +49,8 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
     }
     if rng.bool() {
         add_applications(&mut builder.script, &mut rng);
+    } else if 0 < builder.script.agents && 3 <= servers && rng.u8(0..3) == 0 {
+        builder.restart_only_an_outdated_server();
     }
     builder.script
 }
@@ -211,6 +213,23 @@ impl ScriptBuilder {
         self.add_step(ScriptAction::NodeAction(NodeAction::Kill, vec![selector]));
         self.delay_next_step(50);
         self.add_step(ScriptAction::NodeAction(NodeAction::Start, vec![selector]));
+    }
+
+    /// Ends the script with a period in which only a server that has missed changes is running.
+    fn restart_only_an_outdated_server(&mut self) {
+        self.at = self.script.steps.last().map_or(self.at, |last| last.at);
+        let outdated = NodeSelector::Server(self.rng.u8(1..=self.script.servers));
+        self.add_step(ScriptAction::Heal);
+        for (node_action, selector, seconds) in [
+            (NodeAction::Start, NodeSelector::All, 3),
+            (NodeAction::Kill, outdated, 5),
+            (NodeAction::Kill, NodeSelector::All, 0),
+            (NodeAction::Start, outdated, 30),
+            (NodeAction::Start, NodeSelector::All, 0),
+        ] {
+            self.add_step(ScriptAction::NodeAction(node_action, vec![selector]));
+            self.at += Duration::from_secs(seconds);
+        }
     }
 
     fn partition(&mut self, mut groups: Vec<Vec<NodeSelector>>) {

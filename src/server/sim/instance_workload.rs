@@ -211,11 +211,25 @@ impl InstanceWorkload {
                     }
                     Ok(SubscribeOutcome::Cached | SubscribeOutcome::TooLarge) | Err(_) => None,
                 };
-                Some((healthy?, view.revision()))
+                let instances =
+                    view.service(service).into_iter().flat_map(|it| it.instances.keys());
+                let numbers =
+                    instances.filter_map(|(_, id)| id.as_str().split_once('-')?.1.parse().ok());
+                Some((healthy?, view.revision(), numbers.max()))
             });
-            if let Some((healthy, revision)) = query.await.flatten() {
+            if let Some((healthy, revision, newest)) = query.await.flatten() {
                 let ended = self.recorder.now();
-                let read = AgentRead { agent: number, service, started, ended, healthy, revision };
+                let process = agent.control.started - self.hosts.servers.start_time;
+                let read = AgentRead {
+                    agent: number,
+                    service,
+                    started,
+                    ended,
+                    healthy,
+                    revision,
+                    newest,
+                    process,
+                };
                 lock(&self.history).reads.push(read);
             }
         }

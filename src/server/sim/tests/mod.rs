@@ -17,6 +17,8 @@ mod sessions;
 
 mod outage;
 
+mod outdated;
+
 mod large_services;
 
 mod response_cache;
@@ -95,7 +97,8 @@ mod scripts {
         dns_during_elections dns_without_servers empty_majority ended_consensus expired_certificates
         failing_disk hand_over hung_follower hung_leader isolated_leader isolated_servers lost_zone
         merged_pool moved_agent moved_alone moved_and_restarted moved_apart moved_instance
-        moved_together narrow_link new_addresses paused_while_loading primary_agent_restarts
+        moved_together narrow_link new_addresses outdated_server
+        paused_while_loading primary_agent_restarts
         primary_cut_off primary_gets_a_check_while_starting primary_on_a_server primary_starts_late
         primary_starts_slowly rejected_agent removed_lease restarted_leader routine_restarts
         servers_die_before_prefetch site_shutdown slow_agent slow_disk slow_disks slow_leader
@@ -294,7 +297,16 @@ fn oracle_detects_a_missing_healthy_service() {
     let timestamp = HistoryTimestamp { sequence: 1, time: Duration::ZERO };
     let check = |service, healthy, revision, count| {
         let (started, ended, revision) = (timestamp, timestamp, Revision(revision));
-        let reads = vec![AgentRead { agent: 1, service, started, ended, healthy, revision }];
+        let reads = vec![AgentRead {
+            agent: 1,
+            service,
+            started,
+            ended,
+            healthy,
+            revision,
+            newest: None,
+            process: Duration::ZERO,
+        }];
         let history = AgentHistory { reads, steady_since: Revision(5), ..AgentHistory::default() };
         assert_eq!(history.find_violations(&catalog_with_checks([0, 0])).len(), count);
     };
@@ -302,6 +314,26 @@ fn oracle_detects_a_missing_healthy_service() {
     check(STEADY_SERVICE, 0, 5, 1);
     check(STEADY_SERVICE, 0, 4, 0);
     check("web", 0, 5, 0);
+}
+
+#[test]
+fn oracle_detects_an_answer_that_goes_back() {
+    let now = HistoryTimestamp { sequence: 1, time: Duration::ZERO };
+    let read = |(process, newest)| AgentRead {
+        agent: 1,
+        service: STEADY_SERVICE,
+        started: now,
+        ended: now,
+        healthy: 1,
+        revision: Revision(1),
+        newest: Some(newest),
+        process: Duration::from_secs(process),
+    };
+    for (second, count) in [((1, 5), 0), ((1, 4), 1), ((2, 4), 0)] {
+        let history =
+            AgentHistory { reads: [(1, 5), second].map(read).into(), ..AgentHistory::default() };
+        assert_eq!(history.find_violations(&catalog_with_checks([0, 0])).len(), count);
+    }
 }
 
 #[test]

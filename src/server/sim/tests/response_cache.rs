@@ -49,6 +49,8 @@ async fn outage_repeats_only_the_reads_that_allow_it() {
         for key in [
             "app/c/a",
             "other",
+            "conf/a",
+            "color",
             &format!("app/slot?flags={SEMAPHORE_FLAGS}"),
             &format!("app/lock?acquire={session}"),
             &format!("app/lock?release={session}"),
@@ -66,6 +68,10 @@ async fn outage_repeats_only_the_reads_that_allow_it() {
             ("kv/app/c/a?raw", 200),
             ("kv/app/c/?recurse", 200),
             ("kv/app/absent", 404),
+            ("kv/conf?recurse", 200),
+            ("kv/conf?keys&separator=/", 200),
+            ("kv/conf", 500),
+            ("kv/co?recurse", 500),
             ("kv/app/c/a?consistent", 500),
             ("kv/app/c/a?index=1", 500),
             ("kv/other", 500),
@@ -181,7 +187,7 @@ async fn settings_decide_whether_a_token_gets_its_own_entries_in_an_outage() {
 }
 
 async fn start(servers: u8, protection: Protection, config: &str) -> (TestCluster, AgentHandle) {
-    let config = format!(r#" http_config {{ kv_fallback_prefixes = ["app/"] }} {config}"#);
+    let config = format!(r#" http_config {{ kv_fallback_prefixes = ["app/", "conf/"] }} {config}"#);
     let cluster = TestCluster::start_with_client_config(servers, protection, &config).await;
     register_web(&cluster, 80).await;
     let client = cluster.agent(1);
@@ -195,14 +201,14 @@ async fn register_web(cluster: &TestCluster, port: u16) {
     wait(1).await;
 }
 
-async fn send(agent: &AgentHandle, request: &str, body: Value) -> Value {
+pub(super) async fn send(agent: &AgentHandle, request: &str, body: Value) -> Value {
     let (request, body) = (request.replace(' ', " /v1/"), body.to_string());
     let response = agent.send_as(OPERATOR_TOKEN, &request, body.as_bytes()).await.unwrap();
     assert_eq!(response.status, 200, "{request}");
     response.json()
 }
 
-async fn get(agent: &AgentHandle, path: &str) -> HttpResponse {
+pub(super) async fn get(agent: &AgentHandle, path: &str) -> HttpResponse {
     agent.send_as(OPERATOR_TOKEN, &format!("GET /v1/{path}"), b"").await.unwrap()
 }
 
