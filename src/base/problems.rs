@@ -58,6 +58,8 @@ pub enum ProblemSource {
     History,
     /// A server refuses the connections of agents.
     Connections,
+    /// The host has lost an address that the agent advertises or has advertised.
+    Address,
 }
 
 impl ProblemSource {
@@ -85,6 +87,7 @@ impl ProblemSource {
             Self::Backups => "backups",
             Self::History => "history",
             Self::Connections => "connections",
+            Self::Address => "address",
         }
     }
 

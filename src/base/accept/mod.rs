@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::limiter::{ConnectionLimiter, ConnectionMetrics};
 pub use self::limiter::{ConnectionPermit, PeerAddress};
 pub use self::linger::shutdown_and_discard_input;
-pub use self::listeners::TcpListeners;
+pub use self::listeners::{ListenerReplacer, TcpListeners};
 use crate::supervise::TaskSupervisor;
 
 /// An open connection over any stream transport.

@@ -12,6 +12,8 @@ pub mod fixture;
 
 pub mod host;
 
+pub mod interfaces;
+
 pub mod net;
 
 pub mod process;

@@ -132,6 +132,9 @@ impl MemberTags {
     /// The tag that identifies the member's current report of problems. Older versions lack it.
     pub const PROBLEMS: &str = "problems";
 
+    /// The tag that a member has only while its host lacks its advertised address.
+    pub const ADDRESS_LOST: &str = "address_lost";
+
     /// Sets a tag, or removes it if `value` is `None`.
     pub fn set(&mut self, key: &str, value: Option<String>) {
         let mut entries = std::mem::take(&mut self.entries);
@@ -164,6 +167,11 @@ impl MemberTags {
     #[must_use]
     pub fn is_starting_over(&self) -> bool {
         self.is_starting_over
+    }
+
+    #[must_use]
+    pub fn has_lost_address(&self) -> bool {
+        self.entries.contains_key(Self::ADDRESS_LOST)
     }
 
     #[must_use]

@@ -123,6 +123,9 @@ impl AgentProblem {
     /// The subject of the problem that the leader reports during `mass_failure_grace`.
     pub const MASS_FAILURE: &str = "client agents";
 
+    /// The subject of the problem that an agent's host lacks its advertised address.
+    pub const LOST_ADDRESS: &str = "advertised address";
+
     #[must_use]
     pub fn warning(subject: &str, cause: &str, next_step: &str) -> Self {
         let [subject, cause, next_step] = [subject, cause, next_step].map(to_safe_line);
