@@ -18,6 +18,7 @@ use lictor_base::model::report::history::{Author, ChangeHistory, ChangeSource};
 use lictor_base::problems::ProblemList;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use lictor_state::acl::{Authorizer, TokenResolver};
+use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::diff::diff_maps;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
@@ -355,6 +356,18 @@ impl Agent {
     /// Returns an error, and applies nothing, if any definition is rejected.
     pub async fn reload(&self, files: FileDefinitions) -> Result<(), AgentError> {
         self.execute_and_await_sync(AgentAction::Reload(Box::new(files))).await
+    }
+
+    /// Registers the node's new addresses, and those of the `services` in the configuration files.
+    ///
+    /// # Errors
+    /// Returns an error if the agent is shutting down.
+    pub async fn move_node(
+        &self,
+        node_info: NodeAttributes,
+        services: Vec<ServiceDefinition>,
+    ) -> Result<(), AgentError> {
+        self.execute_and_await_sync(AgentAction::Move(Arc::new(node_info), services)).await
     }
 
     /// Deregisters this node with its services and checks from the catalog, and stops syncing.

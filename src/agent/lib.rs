@@ -288,6 +288,8 @@ pub struct LocalView {
     cluster_maintenance: OrdMap<CheckId, Arc<Check>>,
     authors: change_log::authors::RecentAuthors,
     node_meta: Arc<Meta>,
+    /// Replaces `AgentOptions::node_info` after the node has moved to another address.
+    moved_node_info: Option<Arc<NodeAttributes>>,
     discard_check_output: bool,
 }
 
@@ -304,6 +306,7 @@ impl LocalView {
         self.services.ptr_eq(&other.services)
             && self.cluster_maintenance == other.cluster_maintenance
             && self.node_meta == other.node_meta
+            && self.moved_node_info == other.moved_node_info
             && (self.checks.diff(&other.checks)).all(
                 |it| matches!(it, DiffItem::Update { old, new } if is_same_state(old.1, new.1)),
             )

@@ -16,3 +16,5 @@ pub mod raft_threads;
 pub mod remote;
 
 pub mod leader;
+
+pub use self::outbound::connect_from;

@@ -34,7 +34,11 @@ async fn default_source_ip(to: SocketAddr) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
-async fn connect_from(source: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
+/// Connects only from the address `source`.
+///
+/// # Errors
+/// Returns an error if the host lacks that address, or the connection fails.
+pub async fn connect_from(source: IpAddr, to: SocketAddr) -> io::Result<TcpStream> {
     let socket = if source.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.bind(SocketAddr::new(source, 0))?;
     socket.connect(to).await

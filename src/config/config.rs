@@ -31,6 +31,7 @@ use crate::kubernetes::KubernetesConfig;
 use crate::log::{LogLevel, LogSettings};
 use crate::network::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 use crate::network::join::JoinSettings;
+use crate::network::own_addresses::AddressTemplates;
 use crate::security::encryption::GossipEncryption;
 use crate::security::enrolment::EnrolmentSettings;
 use crate::settings::Settings;
@@ -92,6 +93,7 @@ pub struct Config {
     pub advertise_addr: Option<IpAddr>,
     /// The address advertised to other datacenters. Defaults to `advertise_addr`.
     pub advertise_addr_wan: Option<IpAddr>,
+    pub address_templates: AddressTemplates,
     /// Per-protocol overrides of `client_addrs`.
     pub addresses: ListenerAddresses,
     pub unix_sockets: UnixSocketPermissions,
@@ -231,6 +233,7 @@ impl Config {
             client_addrs: vec![loopback],
             advertise_addr: None,
             advertise_addr_wan: None,
+            address_templates: AddressTemplates::default(),
             addresses: ListenerAddresses::default(),
             unix_sockets: UnixSocketPermissions::default(),
             http: HttpConfig::default(),

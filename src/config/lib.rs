@@ -86,7 +86,8 @@ pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings, SyslogFacility}
 pub use self::network::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 pub use self::network::join::{JoinSettings, SeedAddress};
 pub use self::network::join_provider::{AwsAddressType, AwsCredentials, AwsProvider, JoinProvider};
-pub use self::network::private_addresses;
+pub use self::network::own_addresses::AddressTemplates;
+pub use self::network::template::NetworkInterfaces;
 pub use self::outline::{ConfigChange, ConfigOutline};
 pub use self::schema::keys::is_supported_key;
 pub use self::security::encryption::GossipEncryption;

@@ -53,7 +53,7 @@ impl Diagnostics {
 
     /// Returns the host's network interfaces, loading them on first use.
     pub(crate) fn interfaces(&self) -> &NetworkInterfaces {
-        self.interfaces.get_or_init(NetworkInterfaces::from_system)
+        self.interfaces.get_or_init(|| NetworkInterfaces::read().unwrap_or_default())
     }
 
     /// Records an error, along with the message that Consul's API returns for it.

@@ -37,6 +37,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing_appender::non_blocking::ErrorCounter;
 
+use crate::address::AddressMove;
 use crate::clock;
 use crate::cluster::ClusterRole;
 use crate::cluster::datacenters::DatacenterRouter;
@@ -64,6 +65,7 @@ pub(crate) enum MainLoopRequest {
     Leave(oneshot::Sender<()>),
     /// Shuts down with a failure exit code and logs the given reason.
     Fail(String),
+    Move(Box<AddressMove>),
 }
 
 /// The HTTP API's handle to the running agent.

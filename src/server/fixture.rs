@@ -27,6 +27,7 @@ use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::address::interfaces::HostInterfaces;
 use crate::api_backend::RunningAgentHandle;
 use crate::catalog_access::{CatalogBackend, RemoteCatalog};
 use crate::cluster::ClusterRole;
@@ -84,6 +85,10 @@ struct SimulatedHost {
 impl Host for SimulatedHost {
     fn network(&self) -> Network {
         Network::Simulated(Arc::new(self.options.host.clone()))
+    }
+
+    fn interfaces(&self) -> Arc<dyn HostInterfaces> {
+        Arc::new(self.options.host.clone())
     }
 
     fn bind_cluster_sockets(&self, config: &Config) -> Result<ClusterSockets, ServerError> {

@@ -14,6 +14,7 @@ use lictor_config::Config;
 use lictor_state::publish::ViewPublisher;
 
 use crate::ServerError;
+use crate::address::interfaces::{HostInterfaces, SystemInterfaces};
 use crate::api_backend::RunningAgentHandle;
 use crate::catalog_access::CatalogBackend;
 use crate::cluster::sockets::ClusterSockets;
@@ -27,6 +28,8 @@ use crate::telemetry::metrics::MetricsRecorder;
 /// The sockets, the disk and the process of an agent. Startup calls the methods in this order.
 pub(crate) trait Host: Sync {
     fn network(&self) -> Network;
+
+    fn interfaces(&self) -> Arc<dyn HostInterfaces>;
 
     /// Binds only the RPC and gossip ports. The caller closes them before `bind_sockets`.
     fn bind_cluster_sockets(&self, config: &Config) -> Result<ClusterSockets, ServerError>;
@@ -82,6 +85,10 @@ impl SystemHost {
 impl Host for SystemHost {
     fn network(&self) -> Network {
         Network::System
+    }
+
+    fn interfaces(&self) -> Arc<dyn HostInterfaces> {
+        Arc::new(SystemInterfaces)
     }
 
     fn bind_cluster_sockets(&self, config: &Config) -> Result<ClusterSockets, ServerError> {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`mod@start`], [`mod@running`] | ordered startup; signal handling, reloads and ordered shutdown |
 //! | [`mod@host`] | the sockets, disk and process that the simulator replaces |
+//! | [`mod@address`] | chooses the advertised address, and follows its changes |
 //! | [`mod@sockets`] | binds every socket |
 //! | [`process::open_files`] | divides the open file limit among the components |
 //! | [`mod@dns`] | answers DNS queries over UDP and TCP |
@@ -29,6 +30,8 @@
 mod start;
 
 mod host;
+
+mod address;
 
 mod running;
 

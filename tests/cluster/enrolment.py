@@ -669,6 +669,32 @@ class AutoEncrypt(ClusterTest):
             self.assertIsNone(host.identity().get("certificate"))
 
 
+class Addresses(ClusterTest):
+    def test_agents_follow_their_machines_address_and_return(self):
+        template = "{{ GetInterfaceIP `eth0` }}"
+        self.init(f"{SERVER} -init -bind '{template}'")
+        client, token = self.clients[0], self.admin("invite")
+        client.start(f"""{AGENT} -join-token {token} -hcl 'services {{ name = "web" address = "{template}" }}'""")
+
+        def wait_for_addresses():
+            names = {"consul.service": self.first, "client-1.node": client, "web.service": client}
+            for name, host in names.items():
+                for asked in self.first, client:
+                    until(lambda a=asked, n=name, h=host: a.dig(f"{n}.consul") == [h.address], f"{name} at {asked.name}")
+            self.wait_for_writes(client)
+
+        wait_for_addresses()
+        for host in client, self.first:
+            old, host.inside = host.address, host.prefix
+            self.network.move(host)
+            wait_for_addresses()
+            self.assertIn(f"lost its advertised address {old}", host.run("lictor status", self.token).stdout)
+            host.output(f"ip address add {old}/24 dev eth0")
+            host.address = old
+            wait_for_addresses()
+            self.assertNotIn("next start", host.output("lictor reload", self.token) + host.log())
+
+
 def select_tests(patterns):
     """Returns the names of the tests that match, with the long ones first."""
     names = [

@@ -30,8 +30,10 @@ mod exit;
 
 mod apply;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use lictor_base::model::address::Address;
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::report::agent_problem::AgentProblem;
@@ -45,6 +47,7 @@ use crate::probe::ProbeResult;
 #[derive(Clone, Debug, Default)]
 pub struct ContainerFeed {
     lists: Option<watch::Receiver<Option<Arc<ContainerList>>>>,
+    node_address: Option<watch::Sender<IpAddr>>,
     /// Aborts the watcher when the last clone is dropped.
     _watcher: Arc<JoinSet<()>>,
 }
@@ -97,6 +100,13 @@ impl ContainerFeed {
     /// Returns the latest list and marks it as seen.
     pub(crate) fn latest(&mut self) -> Arc<ContainerList> {
         self.lists.as_mut().and_then(|lists| lists.borrow_and_update().clone()).unwrap_or_default()
+    }
+
+    /// Aims the checks of published ports at the node's new address.
+    pub(crate) fn set_node_address(&self, address: &Address) {
+        if let Some((sender, ip)) = self.node_address.as_ref().zip(address.ip()) {
+            sender.send_replace(ip);
+        }
     }
 
     /// Returns the latest list without marking it as seen.

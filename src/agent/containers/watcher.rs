@@ -49,11 +49,13 @@ impl ContainerFeed {
     ) -> BoxFuture<'static, Self> {
         Box::pin(async move {
             let (lists, mut receiver) = watch::channel(None);
+            let (address_sender, address_changes) = watch::channel(node_address);
             let mut watcher = EngineWatcher {
                 context: LabelContext { config, node, node_address, engine: EngineKind::Docker },
                 inventory: ContainerInventory::default(),
                 clock: AgentClock::start(),
                 lists,
+                address_changes,
                 outage: EngineOutage::default(),
             };
             let mut supervisor = TaskSupervisor::new("containers", &stop);
@@ -65,7 +67,11 @@ impl ContainerFeed {
             });
             // A hung engine must not keep the agent from starting.
             let _ = timeout(STARTUP_WAIT_MAX, receiver.wait_for(Option::is_some)).await;
-            Self { lists: Some(receiver), _watcher: Arc::new(task) }
+            Self {
+                lists: Some(receiver),
+                node_address: Some(address_sender),
+                _watcher: Arc::new(task),
+            }
         })
     }
 }
@@ -75,6 +81,7 @@ struct EngineWatcher {
     inventory: ContainerInventory,
     clock: AgentClock,
     lists: watch::Sender<Option<Arc<ContainerList>>>,
+    address_changes: watch::Receiver<IpAddr>,
     outage: EngineOutage,
 }
 
@@ -179,6 +186,7 @@ impl EngineWatcher {
     async fn follow(&mut self, client: &EngineClient) -> Result<(), EngineError> {
         let api = within_timeout(client.negotiate()).await?;
         self.context.engine = api.kind;
+        self.context.node_address = *self.address_changes.borrow_and_update();
         self.inventory.expire_all();
         let (mut subscription, mut events) = (Box::pin(subscribe(client, &api)), None);
         let mut schedule = ComparisonSchedule::new();
@@ -218,6 +226,7 @@ impl EngineWatcher {
                         schedule.list_within(RECONNECT_DELAY);
                     }
                 },
+                Ok(()) = self.address_changes.changed() => return Ok(()),
                 () = sleep_until(partial_list_due), if has_list && !has_published => {}
                 () = self.clock.sleep_until_deadline(crash_report_due) => {}
                 Some((id, result)) = inspections.next() => {

@@ -253,7 +253,8 @@ pub(crate) fn plan_sync(
     scope: &SyncScope,
 ) -> SyncPlan {
     let mut diff = SyncPlan::default();
-    let mut node_info = desired.node_info.clone();
+    let mut node_info =
+        desired.local.moved_node_info.as_deref().unwrap_or(desired.node_info).clone();
     node_info.meta.extend(desired.local.node_meta.as_ref().clone());
     if entry.is_none_or(|entry| !has_same_node_info(&entry.node, &node_info, scope)) {
         diff.node_registration =

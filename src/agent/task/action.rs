@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use lictor_base::model::definition::CheckDefinition;
+use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NameError, ServiceId};
 use lictor_base::model::report::history::{Author, ChangeSource};
 use lictor_state::acl::Authorizer;
 
 use crate::containers::reject_if_container_owns;
-use crate::local::{self, CheckChange};
+use crate::local::{self, CheckChange, ExistingChecks};
 use crate::probe::truncate_output;
 use crate::sync::task::Generation;
 use crate::task::authorize::LocalAuthorizer;
@@ -51,6 +51,10 @@ impl AgentTask {
         let (author, container_token) = match &action {
             AgentAction::Reload(files) => {
                 (ChangeSource::File.into(), Some(files.container_token.clone()))
+            }
+            AgentAction::Move(node_info, _) => {
+                self.containers.set_node_address(&node_info.address);
+                (ChangeSource::File.into(), None)
             }
             _ => (caller, None),
         };
@@ -117,6 +121,25 @@ impl AgentTask {
                     .map_err(|error| id_too_long_error(&error))?;
                 let check = reason.map(|reason| maintenance::build_node_maintenance_check(&reason));
                 self.set_or_remove_maintenance_check(&mut after, &id, check)?;
+            }
+            AgentAction::Move(node_info, services) => {
+                after.moved_node_info = Some(node_info);
+                for service in services {
+                    // Unlike a reload, this brings back nothing that has been deregistered.
+                    let (service, origin) = (
+                        ServiceDefinition { checks: Vec::new(), ..service },
+                        DefinitionSource::File,
+                    );
+                    if after.services.get(&service.id).is_some_and(|it| it.origin == origin) {
+                        local::upsert_service(
+                            &mut after,
+                            service,
+                            origin,
+                            ExistingChecks::Keep,
+                            script_policy,
+                        )?;
+                    }
+                }
             }
             AgentAction::Reload(files) => {
                 warn_about_orphaned_checks(&local::apply_file_definitions(

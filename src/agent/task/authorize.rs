@@ -43,9 +43,10 @@ impl LocalAuthorizer<'_> {
                 self.authorize_check_change(id)
             }
             AgentAction::NodeMaintenance(_) => self.require_node(),
-            AgentAction::Reload(_) | AgentAction::AdoptTags(_) | AgentAction::RunChecks(_) => {
-                Err(Denial::Undisclosed)
-            }
+            AgentAction::Reload(_)
+            | AgentAction::Move(..)
+            | AgentAction::AdoptTags(_)
+            | AgentAction::RunChecks(_) => Err(Denial::Undisclosed),
         }
     }
 

@@ -30,6 +30,7 @@ use lictor_base::platform::host::boot_id;
 use lictor_base::supervise::in_current_sim_process;
 use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::View;
+use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::{TopicWaiter, ViewReader};
@@ -87,6 +88,8 @@ pub(crate) enum AgentAction {
     NodeMaintenance(Option<String>),
     /// Applies the definitions from reloaded configuration files.
     Reload(Box<FileDefinitions>),
+    /// Applies the new addresses of the node and of the services in the configuration files.
+    Move(Arc<NodeAttributes>, Vec<ServiceDefinition>),
     /// Updates local services with tags that were overridden in the catalog.
     AdoptTags(Vec<AdoptedTags>),
     /// Runs checks before their regular time.

@@ -52,6 +52,7 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
                 annotate_check_failure_counts(&api, explanation).await;
                 let reports = api.services.backend.agent_reports();
                 annotate_mass_failure(&reports, explanation);
+                annotate_lost_addresses(&reports, explanation);
                 annotate_unconfirmed(&api, &reports, explanation);
             }
             json(call.pretty, &explanation)
@@ -66,6 +67,20 @@ fn annotate_mass_failure(reports: &[AgentReport], explanation: &mut DnsExplanati
         for name in explanation.names.iter_mut().filter(|name| !name.instances.is_empty()) {
             name.outcome +=
                 "; no client agent responds, so health may be outdated (`mass_failure_grace`)";
+        }
+    }
+}
+
+/// Names the address that the machine of an instance has lost, and the remedy.
+fn annotate_lost_addresses(reports: &[AgentReport], explanation: &mut DnsExplanation) {
+    let losses = reports.iter().filter_map(|it| {
+        let loss = it.report.problems.iter().find(|it| it.subject == AgentProblem::LOST_ADDRESS)?;
+        Some((it.node.as_str(), loss))
+    });
+    let losses: HashMap<_, _> = losses.collect();
+    for instance in explanation.names.iter_mut().flat_map(|name| &mut name.instances) {
+        if let Some(loss) = losses.get(instance.node.as_str()) {
+            instance.reason = format!("{}; {loss}", instance.reason);
         }
     }
 }

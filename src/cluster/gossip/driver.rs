@@ -45,6 +45,8 @@ pub(in crate::gossip) enum PoolRequest {
         reply: JoinReplySender,
     },
     SetTags(MemberTags),
+    SetAddress(Option<IpAddr>),
+    ReplaceSocket(Box<dyn DatagramSocket>),
     ForceLeave {
         name: NodeName,
         is_pruned: bool,
@@ -404,6 +406,8 @@ impl PoolDriver {
         match request {
             PoolRequest::Join { address, reply } => self.start_join_exchange(address, reply, None),
             PoolRequest::SetTags(tags) => self.membership.set_tags(tags, now),
+            PoolRequest::SetAddress(address) => self.membership.set_address(address, now),
+            PoolRequest::ReplaceSocket(socket) => self.socket = socket,
             PoolRequest::ForceLeave { name, is_pruned, reply } => {
                 let _ = reply.send(self.membership.force_leave(&name, is_pruned, now));
             }

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use lictor_base::model::limits::GOSSIP_FALLBACK_TIMEOUT;
@@ -34,6 +35,8 @@ pub(in crate::gossip) struct FallbackStreams {
     pub(in crate::gossip) running: JoinSet<(SocketAddr, FallbackReply)>,
     dialer: Arc<dyn StreamDialer>,
     blocked: watch::Sender<Option<BlockedUdp>>,
+    /// Set while the host lacks the advertised address, which has the symptoms of a blocked port.
+    pub(in crate::gossip) is_address_missing: Arc<AtomicBool>,
 }
 
 impl FallbackStreams {
@@ -41,7 +44,7 @@ impl FallbackStreams {
         dialer: Arc<dyn StreamDialer>,
         blocked: watch::Sender<Option<BlockedUdp>>,
     ) -> Self {
-        Self { running: JoinSet::new(), dialer, blocked }
+        Self { running: JoinSet::new(), dialer, blocked, is_address_missing: Arc::default() }
     }
 }
 
@@ -80,7 +83,9 @@ impl PoolDriver {
     /// Publishes and logs the members to which UDP is blocked.
     pub(in crate::gossip) fn report_blocked_udp(&mut self, members: Vec<SocketAddr>) {
         let local_port = self.membership.identity().address.port();
-        let blocked = (!members.is_empty()).then_some(BlockedUdp { local_port, members });
+        let is_blocked =
+            !members.is_empty() && !self.fallback.is_address_missing.load(Ordering::Relaxed);
+        let blocked = is_blocked.then_some(BlockedUdp { local_port, members });
         let before = self.fallback.blocked.send_replace(blocked.clone());
         match (before, blocked) {
             (None, Some(blocked)) => tracing::warn!("{blocked}"),

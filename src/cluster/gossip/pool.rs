@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::StreamExt as _;
 use ipnet::IpNet;
@@ -17,6 +18,7 @@ use lictor_base::model::limits::{EVENTS_WAITING_MAX, MEMBER_TAGS_BYTES_MAX};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
+use tokio::net::UdpSocket;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -30,7 +32,7 @@ use crate::gossip::keyring::Keyring;
 use crate::gossip::log::GossipLogger;
 use crate::gossip::member_file::{MemberFile, MemberFileWriter};
 use crate::gossip::membership::Membership;
-use crate::gossip::sockets::{PoolSockets, StreamDialer};
+use crate::gossip::sockets::{PoolSockets, StreamDialer, enlarge_receive_buffer};
 use crate::gossip::stream::{self, ExchangeError};
 use crate::gossip::timing::GossipTiming;
 use crate::gossip::wire::{MemberFilter, StreamFrame, WireUserEvent};
@@ -71,8 +73,9 @@ pub struct GossipPool {
     keyring: Keyring,
     dialer: Arc<dyn StreamDialer>,
     problems: watch::Sender<ProblemReport>,
-    /// The identity and datacenter that this agent sends in its requests.
+    /// This agent's first identity, and its datacenter.
     local: (MemberIdentity, Datacenter),
+    is_address_missing: Arc<AtomicBool>,
     tasks: TaskTracker,
 }
 
@@ -139,7 +142,8 @@ impl GossipPool {
             file,
         };
         let (suspects, unreachable) = (task.suspects.subscribe(), task.unreachable.subscribe());
-        let token = stop.clone();
+        let (token, is_address_missing) =
+            (stop.clone(), Arc::clone(&task.fallback.is_address_missing));
         tasks.spawn(in_current_sim_process(async move {
             let mut frame = TaskSupervisor::new("gossip", &token);
             while frame.run_and_back_off_on_panic(task.run(&token)).await {}
@@ -171,6 +175,7 @@ impl GossipPool {
             dialer,
             problems,
             local,
+            is_address_missing,
             tasks,
         })
     }
@@ -207,7 +212,7 @@ impl GossipPool {
     /// Tests over TCP whether the agent `name` runs at `to`. It need not be a member, and no member
     /// list changes.
     pub async fn ping(&self, name: &NodeName, to: SocketAddr) -> PingOutcome {
-        let (local, datacenter) = self.local.clone();
+        let (local, datacenter) = self.sender();
         let filter = MemberFilter::One(name.clone());
         let frame = StreamFrame { filter, ..StreamFrame::new(local, datacenter) };
         match stream::send_request(to, frame, &*self.dialer, &self.keyring).await {
@@ -284,6 +289,31 @@ impl GossipPool {
         self.requests.send(PoolRequest::SetTags(tags)).await.map_err(|_| GossipError::Left)
     }
 
+    /// Rejoins the pool at `address`, as a restarted agent would. With `None`, this agent stops
+    /// refuting suspicions, so that the others declare it dead.
+    pub async fn set_address(&self, address: Option<IpAddr>) {
+        // The request fails only after this agent has left.
+        let _ = self.requests.send(PoolRequest::SetAddress(address)).await;
+    }
+
+    /// Suspends the reports of blocked UDP while the host lacks the advertised address.
+    pub fn set_address_missing(&self, is_missing: bool) {
+        self.is_address_missing.store(is_missing, Ordering::Relaxed);
+    }
+
+    pub async fn replace_udp_socket(&self, socket: UdpSocket) {
+        enlarge_receive_buffer(&socket);
+        let _ = self.requests.send(PoolRequest::ReplaceSocket(Box::new(socket))).await;
+    }
+
+    /// Returns the identity and the datacenter that this agent sends in its requests.
+    fn sender(&self) -> (MemberIdentity, Datacenter) {
+        let (mut identity, datacenter) = self.local.clone();
+        identity.address =
+            self.members.borrow().first().map_or(identity.address, Member::gossip_address);
+        (identity, datacenter)
+    }
+
     /// Broadcasts a user event to the current members, and returns its Lamport time.
     ///
     /// # Errors
@@ -343,7 +373,7 @@ impl GossipPool {
         member: Member,
         operation: &KeyringOperation,
     ) -> MemberKeyringReport {
-        let (local, datacenter) = self.local.clone();
+        let (local, datacenter) = self.sender();
         let keyring_operation = Some(operation.clone());
         let frame = StreamFrame { keyring_operation, ..StreamFrame::new(local, datacenter) };
         let to = member.gossip_address();
@@ -365,7 +395,7 @@ impl GossipPool {
 
     /// Fetches the report of a member's problems. Returns `None` if the member does not send it.
     pub async fn fetch_problems(&self, member: &Member) -> Option<ProblemReport> {
-        let (local, datacenter) = self.local.clone();
+        let (local, datacenter) = self.sender();
         let problems = Some(ProblemReport::default());
         let frame = StreamFrame { problems, ..StreamFrame::new(local, datacenter) };
         let to = member.gossip_address();

@@ -76,10 +76,7 @@ impl PoolSockets {
     /// address family.
     #[must_use]
     pub fn from_dual_stack_sockets(udp: Vec<UdpSocket>, tcp: TcpListeners) -> Self {
-        for socket in &udp {
-            // The default size still works, but loses more datagrams in a burst.
-            let _ = SockRef::from(socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
-        }
+        udp.iter().for_each(enlarge_receive_buffer);
         let is_ipv4 = |socket: &UdpSocket| socket.local_addr().is_ok_and(|it| it.is_ipv4());
         let sockets = udp.into_iter().map(|socket| (is_ipv4(&socket), socket)).collect();
         let (udp, port) =
@@ -104,6 +101,11 @@ impl PoolSockets {
     pub fn port(&self) -> Option<u16> {
         self.port
     }
+}
+
+pub(in crate::gossip) fn enlarge_receive_buffer(socket: &UdpSocket) {
+    // The default size still works, but loses more datagrams in a burst.
+    let _ = SockRef::from(socket).set_recv_buffer_size(RECEIVE_BUFFER_BYTES);
 }
 
 impl DatagramSocket for UdpSocket {

@@ -279,6 +279,7 @@ fn read_services_and_checks(
             );
             report_if_script_disabled(diagnostics, config, check, &item.location);
         }
+        config.address_templates.record_service(&definition.id, item);
         config.services.push(definition);
     }
     for item in read::get_list(root, "checks") {

@@ -3,6 +3,7 @@
 pub(crate) mod http;
 pub(crate) mod join;
 pub(crate) mod join_provider;
+pub(crate) mod own_addresses;
 pub(crate) mod template;
 
 use std::borrow::Cow;
@@ -17,7 +18,6 @@ use lictor_base::model::number::parse_port;
 use crate::build::report_error_at_key;
 use crate::config::Config;
 use crate::error::{ConfigError, SourceLocation};
-use crate::network::template::NetworkInterfaces;
 use crate::read::{self, Diagnostics};
 use crate::syntax::value::{ConfigValue, ValueKind};
 
@@ -49,6 +49,7 @@ pub(crate) fn read_network_config(
     }
     read_ports(diagnostics, root, config);
     config.tagged_addresses.extend(read_tagged_addresses(diagnostics, root));
+    config.address_templates.record_node(root);
     validate_templates_in_unused_keys(diagnostics, root);
     let mut tagged = config.tagged_addresses.iter();
     let error = tagged.find_map(|(key, text)| Some((key.clone(), Address::new(text).err()?)));
@@ -366,26 +367,6 @@ pub(crate) fn parse_ip(word: &str) -> Result<IpAddr, String> {
         };
         format!("`{word}` is not an IP address{advice}")
     })
-}
-
-/// Returns the private IPv4 addresses of all interfaces that are up, each with its interface's name.
-#[must_use]
-pub fn private_addresses() -> Vec<(String, IpAddr)> {
-    let interfaces = NetworkInterfaces::from_system();
-    let private = interfaces.active_addresses().filter(|(_, ip)| is_private(*ip));
-    private.map(|(interface, ip)| (interface.to_owned(), ip)).collect()
-}
-
-fn is_private(addr: IpAddr) -> bool {
-    match addr {
-        // RFC 1918, plus the shared address space of RFC 6598, which go-sockaddr also treats as
-        // private.
-        IpAddr::V4(v4) => {
-            let [first, second, ..] = v4.octets();
-            v4.is_private() || (first == 100 && (64..128).contains(&second))
-        }
-        IpAddr::V6(_) => false,
-    }
 }
 
 /// The advertise address keys, each with the tag that its address has in the catalog.

@@ -153,6 +153,9 @@ settings! {
         "bind_addr": Text, "`0.0.0.0`", Restart;
         /// address that other agents use to reach this node
         "advertise_addr": Text, "`bind_addr`, or a private address", Restart;
+        /// move to a new address when the machine [loses the advertised
+        /// one](clusters.md#when-an-address-changes)
+        "follow_address_changes": Bool, "`true`", Restart => follow_address_changes: bool, "FollowAddressChanges";
         /// advertised IPv4 address of this node
         "advertise_addr_ipv4": Text, "none", Restart;
         /// advertised IPv6 address of this node

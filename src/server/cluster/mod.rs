@@ -64,7 +64,7 @@ use crate::cluster::disconnects::{DisconnectCallback, DisconnectReceiver};
 use crate::cluster::join::PoolJoiner;
 use crate::cluster::pool::{PoolHandle, PoolKind};
 use crate::cluster::rpc_handler::ServerRpcHandler;
-use crate::cluster::sockets::ClusterSockets;
+use crate::cluster::sockets::{ClusterSockets, SocketRebinder};
 use crate::dns::DnsServer;
 use crate::enrolment::CertificateIssuer;
 use crate::external::ExternalAccess;
@@ -80,6 +80,8 @@ pub(crate) struct RpcEndpoint {
     /// listener.
     pub(crate) local_addr: SocketAddr,
     pub(crate) transport: Arc<dyn RpcTransport>,
+    /// The implementation of `transport`.
+    client: Arc<RpcClient>,
     relay_handler: Arc<RelayHandler>,
     pub(crate) dialer: TcpDialer,
     on_disconnect: DisconnectCallback,
@@ -97,10 +99,11 @@ impl RpcEndpoint {
         let advertised_addr = port.or(pool_port).map(|port| SocketAddr::new(address, port));
         let options =
             RpcClientOptions { local_addr: advertised_addr, on_disconnect: on_disconnect.clone() };
-        let context = SocketAddr::new(address, port.unwrap_or(0));
+        let client = Arc::new(RpcClient::with_dialer(dialer.clone(), options));
         Self {
-            local_addr: context,
-            transport: Arc::new(RpcClient::with_dialer(dialer.clone(), options)),
+            local_addr: SocketAddr::new(address, port.unwrap_or(0)),
+            transport: client.clone(),
+            client,
             dialer,
             relay_handler: Arc::default(),
             on_disconnect,
@@ -163,6 +166,8 @@ pub(crate) struct ClusterService {
     pub(crate) external: Arc<ExternalAccess>,
     /// The permits for which RPC and HTTP connections compete.
     pub(crate) shared_connections: Arc<Semaphore>,
+    pub(crate) rpc_client: Arc<RpcClient>,
+    pub(crate) sockets: SocketRebinder,
     rpc_limiter: Option<Arc<ConnectionLimiter>>,
     backend: CatalogBackend,
     tasks: JoinSet<()>,
@@ -300,6 +305,8 @@ impl ClusterService {
             external,
             liveness,
             shared_connections,
+            rpc_client: endpoint.client,
+            sockets: sockets.rebinder,
             rpc_limiter,
             backend,
             tasks,

@@ -21,6 +21,7 @@ use lictor_cluster::gossip::{
     PoolSockets,
 };
 use lictor_config::{Config, GossipEncryption, SeedAddress};
+use tokio::net::UdpSocket;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -44,6 +45,8 @@ pub(crate) struct PoolHandle {
     kind: PoolKind,
     pool: Option<GossipPool>,
     members: watch::Receiver<Arc<Vec<Member>>>,
+    /// The source of `members` if gossip is disabled.
+    own_member: watch::Sender<Arc<Vec<Member>>>,
     started: Instant,
     /// The ports to try, in order, for a seed address without one.
     seed_ports: Arc<[u16]>,
@@ -67,10 +70,12 @@ impl PoolHandle {
         seed: u64,
         stop: &CancellationToken,
     ) -> Result<Self, ServerError> {
+        let (own_member, members) = watch::channel(Arc::new(vec![own.clone()]));
         let alone = Self {
             kind,
             pool: None,
-            members: watch::channel(Arc::new(vec![own.clone()])).1,
+            members,
+            own_member,
             started: clock::monotonic(),
             seed_ports: kind.seed_ports(config),
             join_error: Arc::default(),
@@ -179,7 +184,7 @@ impl PoolHandle {
     pub(super) async fn wait_until_no_other_servers(&mut self) {
         let kind = self.kind;
         if self.members.wait_for(|members| !contains_other_server(members, kind)).await.is_err() {
-            // The pool has stopped or gossip is disabled, so the members will never change.
+            // The pool has stopped, so the members will never change.
             std::future::pending::<()>().await;
         }
     }
@@ -192,7 +197,7 @@ impl PoolHandle {
     /// Waits until the member list changes.
     pub(crate) async fn changed(&mut self) {
         if self.members.changed().await.is_err() {
-            // The pool has stopped or gossip is disabled, so the members will never change.
+            // The pool has stopped, so the members will never change.
             std::future::pending::<()>().await;
         }
     }
@@ -302,6 +307,36 @@ impl PoolHandle {
             Ok(()) => *own_tags = tags,
             Err(error) => tracing::debug!(reason = %error, "cannot change the tags of this agent"),
         }
+    }
+
+    /// Rejoins the pool at `address`, or withdraws from it if there is none.
+    pub(crate) async fn set_address(&self, address: Option<IpAddr>) {
+        match (&self.pool, address) {
+            (Some(pool), _) => pool.set_address(address).await,
+            (None, Some(address)) => self.own_member.send_modify(|members| {
+                for own in Arc::make_mut(members) {
+                    own.address = address;
+                }
+            }),
+            (None, None) => {}
+        }
+    }
+
+    pub(crate) fn set_address_missing(&self, is_missing: bool) {
+        self.pool.iter().for_each(|pool| pool.set_address_missing(is_missing));
+    }
+
+    pub(super) async fn replace_udp_socket(&self, socket: UdpSocket) {
+        if let Some(pool) = &self.pool {
+            pool.replace_udp_socket(socket).await;
+        }
+    }
+
+    /// Returns the addresses of the seeds that can be resolved.
+    pub(crate) async fn resolve(&self, seeds: &[SeedAddress]) -> Vec<SocketAddr> {
+        let Some(pool) = &self.pool else { return Vec::new() };
+        let (resolved, _) = resolve_seeds(pool, seeds, &self.seed_ports).await;
+        resolved.into_iter().flat_map(|seed| seed.0).collect()
     }
 
     /// Offers a report of this agent's problems to the servers.
@@ -469,7 +504,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
-    use tokio::net::{TcpListener, UdpSocket};
+    use tokio::net::TcpListener;
 
     use super::*;
 

@@ -16,7 +16,7 @@ use crate::cluster::join_error::JoinError;
 
 /// One IP address of a seed, with each port to try, in order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ResolvedSeed(Vec<SocketAddr>);
+pub(super) struct ResolvedSeed(pub(super) Vec<SocketAddr>);
 
 /// Resolves the seeds' host names. A seed without a port gets `default_ports`. Also returns an
 /// error message for each failed lookup.

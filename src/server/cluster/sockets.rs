@@ -1,15 +1,16 @@
 //! Binds the RPC and gossip sockets.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
-use lictor_base::accept::{Accept, TcpListeners};
+use lictor_base::accept::{Accept, ListenerReplacer, TcpListeners};
 use lictor_base::network::TcpConnection;
 use lictor_cluster::gossip::PoolSockets;
 use lictor_config::Config;
 use tokio::net::{TcpListener, UdpSocket};
 
 use crate::ServerError;
+use crate::cluster::pool::PoolHandle;
 use crate::sockets::{
     BindResult, DualStackBinder, bind_exclusive_udp, bind_tcp, bind_tcp_and_return_port,
 };
@@ -24,6 +25,65 @@ pub(crate) struct ClusterSockets {
     pub(crate) wan_error: Option<ServerError>,
     /// The bound addresses of the RPC listener and both gossip pools.
     pub(crate) addresses: Vec<SocketAddr>,
+    pub(crate) rebinder: SocketRebinder,
+}
+
+/// Moves the sockets that are bound to a specific address, while they are being served.
+#[derive(Clone, Default)]
+pub(crate) struct SocketRebinder {
+    rpc: Option<BoundPort>,
+    lan: Option<BoundPort>,
+    wan: Option<BoundPort>,
+}
+
+#[derive(Clone)]
+struct BoundPort {
+    address: SocketAddr,
+    listener: ListenerReplacer,
+}
+
+impl SocketRebinder {
+    /// Moves each socket that is not at its address in `config`.
+    pub(crate) async fn rebind(
+        &mut self,
+        config: &Config,
+        lan_pool: &PoolHandle,
+        wan_pool: Option<&PoolHandle>,
+    ) -> Result<(), ServerError> {
+        BoundPort::rebind(&mut self.rpc, config.bind_addr, None, RPC_PURPOSE).await?;
+        BoundPort::rebind(&mut self.lan, config.bind_addr, Some(lan_pool), LAN_PURPOSE).await?;
+        let wan_address = config.bind_addr_wan.unwrap_or(config.bind_addr);
+        BoundPort::rebind(&mut self.wan, wan_address, wan_pool, WAN_PURPOSE).await
+    }
+}
+
+impl BoundPort {
+    /// Returns `None` for a wildcard address, which needs no move.
+    fn new(listeners: &TcpListeners) -> Option<Self> {
+        let address = listeners.addresses().find(|it| !it.ip().is_unspecified())?;
+        Some(Self { address, listener: listeners.replacer() })
+    }
+
+    /// Also moves the UDP socket of `pool`.
+    async fn rebind(
+        port: &mut Option<Self>,
+        ip: IpAddr,
+        pool: Option<&PoolHandle>,
+        purpose: &'static str,
+    ) -> Result<(), ServerError> {
+        let Some(port) = port.as_mut().filter(|it| it.address.ip() != ip) else { return Ok(()) };
+        let address = SocketAddr::new(ip, port.address.port());
+        port.listener.replace(match pool {
+            None => bind_tcp_and_return_port(address, purpose)?.0,
+            Some(pool) => {
+                let ((udp, tcp), _) = bind_gossip_sockets(address, purpose)?;
+                pool.replace_udp_socket(udp).await;
+                tcp
+            }
+        });
+        port.address = address;
+        Ok(())
+    }
 }
 
 impl ClusterSockets {
@@ -34,28 +94,33 @@ impl ClusterSockets {
     pub(crate) fn bind(config: &Config, binder: &mut DualStackBinder) -> Result<Self, ServerError> {
         let rpc_port = config.ports.server.filter(|_| config.server);
         let rpc = binder.bind_all(&[config.bind_addr], rpc_port, |at| {
-            bind_tcp_and_return_port(at, "servers")
+            bind_tcp_and_return_port(at, RPC_PURPOSE)
         })?;
         let rpc = rpc_port.map(|_| TcpListeners::new(rpc));
         let mut addresses: Vec<_> = rpc.iter().flat_map(TcpListeners::addresses).collect();
-        let mut bind_pool = |ip, port: Option<u16>, purpose| {
+        let mut rebinder =
+            SocketRebinder { rpc: rpc.as_ref().and_then(BoundPort::new), lan: None, wan: None };
+        let mut bind_pool = |ip, port: Option<u16>, purpose, movable: &mut _| {
             let bound =
                 binder.bind_all(&[ip], port, |address| bind_gossip_sockets(address, purpose))?;
             let (udp, tcp) = bound.into_iter().unzip();
             let tcp = TcpListeners::new(tcp);
             addresses.extend(tcp.addresses());
+            *movable = BoundPort::new(&tcp);
             Ok::<_, ServerError>(port.map(|_| PoolSockets::from_dual_stack_sockets(udp, tcp)))
         };
-        let lan = bind_pool(config.bind_addr, config.ports.serf_lan, LAN_PURPOSE)?;
+        let lan =
+            bind_pool(config.bind_addr, config.ports.serf_lan, LAN_PURPOSE, &mut rebinder.lan)?;
         let wan_address = config.bind_addr_wan.unwrap_or(config.bind_addr);
         let wan_port = config.ports.serf_wan.filter(|_| config.server);
         // Failing to bind the WAN gossip port is not fatal. A second server on the same host can
         // then still run, but cannot reach other datacenters.
-        let (wan, wan_error) = match bind_pool(wan_address, wan_port, WAN_PURPOSE) {
-            Ok(sockets) => (sockets, None),
-            Err(error) => (None, Some(error)),
-        };
-        Ok(Self { rpc: rpc.map(RpcListener::Tcp), lan, wan, wan_error, addresses })
+        let (wan, wan_error) =
+            match bind_pool(wan_address, wan_port, WAN_PURPOSE, &mut rebinder.wan) {
+                Ok(sockets) => (sockets, None),
+                Err(error) => (None, Some(error)),
+            };
+        Ok(Self { rpc: rpc.map(RpcListener::Tcp), lan, wan, wan_error, addresses, rebinder })
     }
 
     pub(crate) fn rpc_port(&self) -> Option<u16> {
@@ -116,6 +181,9 @@ fn bind_gossip_sockets(
         }
     }
 }
+
+/// Describes the RPC listener in error messages.
+const RPC_PURPOSE: &str = "servers";
 
 /// Describes the LAN sockets in error messages.
 const LAN_PURPOSE: &str = "the pool of agents";

@@ -20,6 +20,7 @@ use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::time::{sleep, timeout};
 
+use crate::address::describe_lost_member;
 use crate::catalog_access::CatalogAccess;
 use crate::cluster::ClusterRole;
 use crate::cluster::pool::PoolHandle;
@@ -55,14 +56,21 @@ impl ProblemExchange {
         tokio::join!(biased; self.track_cluster_state(), self.publish(), self.fetch_reports());
     }
 
-    /// Returns the report of each live agent that has problems or is too old to report them.
+    /// Returns the report of each live agent that has problems or is too old to report them, and of
+    /// each agent that has lost its address.
     pub(crate) fn reports(&self) -> Vec<AgentReport> {
         let own = Arc::new(self.own.to_report());
         let mut reports =
             vec![AgentReport { node: self.node.clone(), report: own, is_complete: true }];
         let fetched = lock(&self.fetched);
-        for member in self.members.members().iter().filter(|it| self.is_other_live_member(it)) {
+        let has_lost_address =
+            |it: &Member| it.tags.has_lost_address() && it.status != MemberStatus::Left;
+        for member in self.members.members().iter().skip(1) {
             let report = match member.tags.problems() {
+                _ if has_lost_address(member) => {
+                    Arc::new(ProblemReport::new(vec![describe_lost_member(member)]))
+                }
+                _ if !self.is_other_live_member(member) => continue,
                 Some(ProblemReport::EMPTY_TAG) => continue,
                 Some(tag) => (fetched.get(&member.name).cloned())
                     .unwrap_or_else(|| Arc::new(ProblemReport::from_tag(tag))),
@@ -76,6 +84,14 @@ impl ProblemExchange {
         }
         remove_mirrored_problems(&mut reports);
         reports
+    }
+
+    /// Returns whether the host lacks its address, which explains what looks like a blocked port.
+    fn has_lost_address(&self) -> bool {
+        self.own
+            .of_source(ProblemSource::Address)
+            .iter()
+            .any(|it| it.subject == AgentProblem::LOST_ADDRESS)
     }
 
     /// Derives the problems of this agent's cluster membership from the state of several components.
@@ -107,6 +123,9 @@ impl ProblemExchange {
             polls_without_leader = if leader.is_some() { polls_without_leader + 1 } else { 0 };
             let mut unreachable = self.members.unreachable_members();
             unreachable.extend(leader.filter(|_| POLLS_WITHOUT_LEADER_MAX < polls_without_leader));
+            if self.has_lost_address() {
+                unreachable.clear();
+            }
             self.own.set(ProblemSource::Gossip, describe_unreachable_members(&unreachable));
             let is_unsettled = were_found.contains(&true)
                 || 0 < polls_without_leader

@@ -193,9 +193,9 @@ async fn send_notify(
 ) -> io::Result<()> {
     let class = |ip: &IpAddr| (ip.is_ipv4(), ip.is_loopback());
     let source = sources.iter().copied().find(|ip| class(ip) == class(&secondary.ip()));
-    let socket =
-        UdpSocket::bind(source.map_or(wildcard_bind_address(*secondary), |ip| (ip, 0).into()))
-            .await?;
+    // The host may have lost the source address.
+    let any = wildcard_bind_address(*secondary);
+    let socket = UdpSocket::bind(&[source.map_or(any, |ip| (ip, 0).into()), any][..]).await?;
     socket.connect(secondary).await?;
     socket.send(message).await?;
     let mut header = [0; 4];

@@ -18,6 +18,7 @@ use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::{ServerTrust, TcpDialer};
 use lictor_config::{Config, JoinTokenSource, SeedAddress};
 
+use crate::address::choice::AdvertisedAddress;
 use crate::cluster::discovery::SeedDiscovery;
 use crate::enrolment::earlier_cluster::{check_for_earlier_cluster, forget_earlier_cluster};
 use crate::enrolment::token_check::check_token_matches_identity;
@@ -27,7 +28,6 @@ use crate::enrolment::{
     write_management_token,
 };
 use crate::host::Host;
-use crate::start::advertise::AdvertisedAddress;
 use crate::start::{identity, settings};
 use crate::{ServerError, clock};
 
@@ -41,7 +41,7 @@ pub(crate) async fn enrol_at_first_start(
     let is_requested = settings.init || settings.join_token.is_some();
     let Some(path) = config.data_dir.as_deref().filter(|_| is_requested) else { return Ok(None) };
     let network = host.network();
-    let dialer = TcpDialer { tls: AgentTls::default(), bind_addr: Some(config.bind_addr), network };
+    let dialer = TcpDialer::new(AgentTls::default(), config.bind_addr, network);
     if settings.is_enrolled {
         // The operator may have deleted or blanked the token after its use.
         if let Some(Ok(invitation)) = settings.join_token.as_ref().map(JoinTokenSource::read) {
@@ -62,7 +62,7 @@ pub(crate) async fn enrol_at_first_start(
     let invitation = settings.join_token.as_ref().map(JoinTokenSource::read);
     let invitation = invitation.transpose().map_err(ServerError::Enrolment)?;
     let servers = invitation.as_ref().map_or(&[][..], |invitation| &invitation.servers);
-    let ip = AdvertisedAddress::resolve(config, servers)?.ip;
+    let ip = AdvertisedAddress::resolve(config, servers, &*host.interfaces())?.ip;
     let mut credentials = load_or_create_key(path)?;
     let grant = match invitation {
         Some(invitation) => {

@@ -41,6 +41,7 @@ struct RelayPoolState {
 /// An HTTP/2 connection to a server. It is closed when the last reference is dropped.
 struct RelayConnection {
     server: SocketAddr,
+    address_epoch: u64,
     sender: http2::SendRequest<Body>,
     /// One permit for each additional request that the connection can carry.
     permits: Arc<Semaphore>,
@@ -74,8 +75,11 @@ impl<D: Dialer> RelayConnectionPool<D> {
     ) -> Result<RequestPermit, AcquirePermitError> {
         let mut state = self.state.lock().await;
         let RelayPoolState { connections, connect_timeout } = &mut *state;
-        connections
-            .retain(|connection| connection.server == server && !connection.sender.is_closed());
+        connections.retain(|connection| {
+            connection.server == server
+                && connection.address_epoch == self.dialer.address_epoch()
+                && !connection.sender.is_closed()
+        });
         if let Some(permit) = connections.iter().find_map(try_acquire_permit) {
             return Ok(permit);
         }
@@ -107,6 +111,7 @@ async fn connect<D: Dialer>(
     server: SocketAddr,
     limit_warning: &LogThrottle,
 ) -> Result<RelayConnection, String> {
+    let address_epoch = dialer.address_epoch();
     let stream = connect_http(dialer, server, limit_warning).await?;
     let tasks = ConnectionTasks::default();
     let streams_max = usize::try_from(RELAYED_REQUESTS_MAX).unwrap_or(usize::MAX);
@@ -134,7 +139,7 @@ async fn connect<D: Dialer>(
         }
     });
     let permits = Arc::new(Semaphore::new(streams_max));
-    Ok(RelayConnection { server, sender, permits, _tasks: tasks })
+    Ok(RelayConnection { server, address_epoch, sender, permits, _tasks: tasks })
 }
 
 impl RequestPermit {

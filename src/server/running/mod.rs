@@ -22,6 +22,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::address::AddressMove;
 use crate::api_backend::MainLoopRequest;
 use crate::catalog_access::CatalogBackend;
 use crate::cluster::ClusterService;
@@ -122,6 +123,7 @@ enum MainLoopEvent {
     /// The signatures of a zone need renewal. The main loop renews them, so that a renewal and a
     /// reload never overlap.
     RenewSignatures,
+    Move(Box<AddressMove>),
     /// Raft stopped with the given fatal error.
     RaftFailed(String),
     /// Another component reported the given fatal error.
@@ -160,6 +162,7 @@ impl RunningAgent {
                 MainLoopEvent::Outline(source, reply) => {
                     drop(reply.send(self.outline(source).await));
                 }
+                MainLoopEvent::Move(moved) => self.apply_address_move(*moved).await,
                 MainLoopEvent::RenewSignatures => self.dns.renew_signatures().await,
                 MainLoopEvent::Reload(report, reply) => {
                     notify::send_reloading();
@@ -216,6 +219,7 @@ impl RunningAgent {
             }
             Some(request) = self.requests.recv() => match request {
                 MainLoopRequest::Leave(left) => MainLoopEvent::Stop { is_leave: true, left: Some(left) },
+                MainLoopRequest::Move(moved) => MainLoopEvent::Move(moved),
                 MainLoopRequest::Fail(reason) => MainLoopEvent::Failed(reason),
                 MainLoopRequest::Reload(report, result) => MainLoopEvent::Reload(report, Some(result)),
                 MainLoopRequest::Outline(source, result) => MainLoopEvent::Outline(source, result),

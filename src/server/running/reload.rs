@@ -13,6 +13,7 @@ use lictor_config::{
     Config, ConfigChange, ConfigLoadError, ConfigOutline, ConfigSources, LoadedConfig,
 };
 
+use crate::address::AddressMove;
 use crate::running::RunningAgent;
 use crate::start::settings;
 use crate::{certificates, debug_config};
@@ -86,6 +87,20 @@ impl RunningAgent {
         Ok(loaded.outline)
     }
 
+    /// Updates the parts of the configuration that depend on the host's addresses.
+    pub(super) async fn apply_address_move(&mut self, moved: AddressMove) {
+        let AddressMove { address, node, interfaces, notice } = moved;
+        self.identity.advertised = address;
+        self.config.render_node_addresses(&interfaces);
+        self.config.render_service_addresses(&interfaces);
+        self.debug_config.store(Arc::new(debug_config::to_json(&self.config, &self.identity)));
+        self.set_config_notice("changed_address", notice);
+        let services = settings::configured_services_and_checks(&self.config).services;
+        if let Err(error) = self.agent.move_node(node, services).await {
+            tracing::error!(%error, "cannot register this node's new address");
+        }
+    }
+
     /// Publishes which parts of the configuration files have no effect.
     pub(crate) fn publish_config_notices(&self, changes: &[ConfigChange]) {
         let files = self.sources.find_ignored_files();
@@ -103,10 +118,16 @@ impl RunningAgent {
                 files.join(", "),
             ),
         ];
-        let notices = notices.into_iter().filter(|(.., list)| !list.is_empty());
-        self.config_notices.store(Arc::new(
-            notices.map(|(key, text, list)| (key, format!("{text}: {list}"))).collect(),
-        ));
+        for (key, text, list) in notices {
+            self.set_config_notice(key, (!list.is_empty()).then(|| format!("{text}: {list}")));
+        }
+    }
+
+    fn set_config_notice(&self, key: &'static str, text: Option<String>) {
+        let mut notices = self.config_notices.load().to_vec();
+        notices.retain(|(other, _)| *other != key);
+        notices.extend(text.map(|text| (key, text)));
+        self.config_notices.store(Arc::new(notices));
     }
 
     /// Summarizes either the running configuration or the configuration files on disk, without

@@ -96,8 +96,7 @@ impl SimAgents {
         let (name, ip) = (format!("a{number}"), state.ip(number));
         let data_dir_id = state.wipes.get(&number).unwrap_or(&0) * 100 + u64::from(number);
         let data_dir = state.dir.path().join(data_dir_id.to_string());
-        let identity =
-            Identity { name: &name, is_server: false, ip, data_dir: &data_dir, data_dir_id };
+        let identity = Identity { name: &name, is_server: false, data_dir: &data_dir, data_dir_id };
         let service = format!(r#"service {{ name = "{}" }}"#, file_service_name(number));
         let config = self.servers.site().config(&identity) + &service;
         let host = self.servers.net.attach_process(ip);
@@ -121,13 +120,11 @@ impl SimAgents {
         }
     }
 
-    /// Assigns a new IP address to a stopped agent. Does nothing if it is running.
     pub(super) fn assign_new_ip(&self, number: u8) {
         let mut state = lock(&self.state);
-        if state.process(number).is_none() {
-            self.servers.net.remove_host(state.ip(number));
-            *state.subnets.entry(number).or_default() += 1;
-        }
+        self.servers.net.remove_host(state.ip(number));
+        *state.subnets.entry(number).or_default() += 1;
+        state.process(number).inspect(|it| it.machine.host.change_address(state.ip(number)));
     }
 }
 

@@ -53,13 +53,24 @@ impl Simulation {
                 sleep(POLL_INTERVAL).await;
             }
         }
-        while let Some(missing) = self.find_member_not_alive() {
+        while let Some(missing) = self.find_member_not_alive().or_else(|| self.find_lost_address())
+        {
             if deadline <= Instant::now() {
                 return Err(timeout_message(&missing));
             }
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
+    }
+
+    /// Describes a node whose address in the leader's catalog is not that of its machine.
+    fn find_lost_address(&self) -> Option<String> {
+        let catalog = self.servers.reader(current_leader(&self.servers)?).load_full();
+        self.all_hosts().into_iter().find_map(|host| {
+            let registered = catalog.node(&host.to_string())?.node.address.ip()?;
+            (registered != self.hosts().ip(host))
+                .then(|| format!("{host} still has the address {registered}"))
+        })
     }
 
     /// Waits until every client agent's cache matches the leader's catalog. The catalog is read

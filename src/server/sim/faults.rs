@@ -60,6 +60,7 @@ impl Simulation {
                 hosts.assign_new_ip(host);
                 self.start(host);
             }
+            (NodeAction::Renumber, _) => hosts.assign_new_ip(host),
             (NodeAction::WipeDisk, _) => hosts.wipe_disk(host),
             (NodeAction::Stop, Some(process)) => process.terminate.cancel(),
             (NodeAction::Interrupt, Some(process)) => process.interrupt.cancel(),

@@ -194,7 +194,7 @@ impl HealthMonitor {
             self.hosts
                 .servers
                 .net
-                .has_working_link([self.hosts.ip(host), leader.control.machine.host.ip])
+                .has_working_link([self.hosts.ip(host), leader.control.machine.host.ip()])
         };
         let control = self.hosts.handle(host).map(|it| it.control);
         control.is_some_and(|it| !it.process.is_suspended() && !it.terminate.is_cancelled())

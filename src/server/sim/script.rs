@@ -144,6 +144,8 @@ pub(super) enum NodeAction {
     Lossy,
     /// Restarts the node with a new IP address.
     Move,
+    /// Gives the machine a new IP address, without a restart.
+    Renumber,
     /// Erases the node's disk. The node must be stopped.
     WipeDisk,
     /// Makes the server's disk writes fail until it is restarted.
@@ -205,6 +207,7 @@ const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("power-off", NodeAction::PowerOff),
     ("lossy", NodeAction::Lossy),
     ("move", NodeAction::Move),
+    ("renumber", NodeAction::Renumber),
     ("wipe", NodeAction::WipeDisk),
     ("fail", NodeAction::FailDisk),
     ("mute", NodeAction::DropOutbound),
@@ -359,6 +362,7 @@ fn parse_node_action(node_action: NodeAction, selectors: &[&str]) -> Result<Scri
         NodeAction::Start
         | NodeAction::Kill
         | NodeAction::Move
+        | NodeAction::Renumber
         | NodeAction::PowerOff
         | NodeAction::Lag(_)
         | NodeAction::Lossy

@@ -204,14 +204,12 @@ impl SimServers {
         }
     }
 
-    /// Assigns a new IP address to a stopped server. Does nothing if it is running.
     pub(crate) fn assign_new_ip(&self, number: u8) {
         let mut state = lock(&self.state);
-        if state.process(number).is_none() {
-            self.net.remove_host(state.ip(number));
-            *state.subnets.entry(number).or_default() += 1;
-            self.net.set_hostname(server_node_name(number).to_string(), state.ip(number));
-        }
+        self.net.remove_host(state.ip(number));
+        *state.subnets.entry(number).or_default() += 1;
+        self.net.set_hostname(server_node_name(number).to_string(), state.ip(number));
+        state.process(number).inspect(|it| it.machine.host.change_address(state.ip(number)));
     }
 
     pub(crate) fn disk(&self, number: u8) -> Option<SimDisk> {
@@ -340,9 +338,9 @@ impl SimServersState {
         } else {
             String::new()
         };
-        let (name, ip, data_dir) = (server_node_name(number), self.ip(number), disk.data_dir());
+        let (name, data_dir) = (server_node_name(number), disk.data_dir());
         let (name, data_dir_id) = (name.as_str(), disk.id);
-        site.config(&Identity { name, is_server: true, ip, data_dir, data_dir_id }) + &membership
+        site.config(&Identity { name, is_server: true, data_dir, data_dir_id }) + &membership
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use crate::address::SETTLING_TIME;
 use crate::sim::agent_history::{AgentHistory, STEADY_SERVICE};
 use crate::sim::agents::SimAgents;
 use crate::sim::api::ApiWorkload;
@@ -33,7 +34,7 @@ use crate::sim::oracle::find_violations;
 use crate::sim::problems::{await_problem_convergence, change_problems, wait_for_real_problem};
 use crate::sim::process::ProcessControl;
 use crate::sim::rest::await_rest;
-use crate::sim::script::{ScriptAction, SimScript};
+use crate::sim::script::{NodeAction, ScriptAction, SimScript};
 use crate::sim::servers::SimServers;
 use crate::sim::site::{Protection, Site};
 use crate::sim::timeline::find_wrong_history;
@@ -274,6 +275,9 @@ impl Simulation {
             }
             if let ScriptAction::ExpectWrite(time) | ScriptAction::Outage(time) = step.action {
                 end = end.max(step.at + time);
+            }
+            if let ScriptAction::NodeAction(NodeAction::Renumber, _) = step.action {
+                end = end.max(step.at + SETTLING_TIME);
             }
         }
         sleep_until(started + end).await;

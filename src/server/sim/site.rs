@@ -1,7 +1,6 @@
 //! Writes the agents' configuration, and creates the tokens that it names, as an operator would.
 
 use std::fmt::Write as _;
-use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
@@ -39,7 +38,6 @@ pub(super) struct Site {
 pub(super) struct Identity<'a> {
     pub(super) name: &'a str,
     pub(super) is_server: bool,
-    pub(super) ip: IpAddr,
     pub(super) data_dir: &'a Path,
     /// A number that is unique to the data directory, and determines the node ID.
     pub(super) data_dir_id: u64,
@@ -48,11 +46,11 @@ pub(super) struct Identity<'a> {
 impl Site {
     /// Returns an agent's configuration in HCL.
     pub(super) fn config(&self, identity: &Identity<'_>) -> String {
-        let Identity { name, is_server, ip, data_dir, data_dir_id } = *identity;
+        let Identity { name, is_server, data_dir, data_dir_id } = *identity;
         let id = format!("{data_dir_id:08}-0000-4000-8000-00000000000{}", u8::from(is_server));
         let (data_dir, seeds) = (json!(data_dir), json!(self.seeds));
         let mut config = format!(
-            r#"node_name = "{name}"  node_id = "{id}"  server = {is_server}  bind_addr = "{ip}"
+            r#"node_name = "{name}"  node_id = "{id}"  server = {is_server}
             data_dir = {data_dir}  retry_join = {seeds}  ports {{ serf_wan = -1 }}
             disable_coordinates = true  leave_on_terminate = false  session_ttl_min = "1s"
             {}

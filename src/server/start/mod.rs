@@ -1,6 +1,5 @@
 //! Starts an agent from its configuration, in the order documented in the `server` module.
 
-pub(crate) mod advertise;
 pub(crate) mod identity;
 pub(crate) mod readiness;
 pub(crate) mod settings;
@@ -26,6 +25,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use crate::address::AddressMonitor;
+use crate::address::choice::AdvertisedAddress;
 use crate::api_backend::{MainLoopRequest, RunningAgentHandle};
 use crate::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::cluster::coordinates::CoordinateReporter;
@@ -62,7 +63,7 @@ pub(crate) async fn start(
     sources: ConfigSources,
     host: &dyn Host,
 ) -> Result<RunningAgent, ServerError> {
-    let (data_dir, identity) = lock_data_dir_and_load_identity(&config)?;
+    let (data_dir, identity) = lock_data_dir_and_load_identity(&config, host)?;
     let tls = AgentTls::new(&config.tls, settings::server_cert_names(&config))?;
     config.dns_signing.check_keys()?;
     let sockets = host.bind_sockets(&config, &tls)?;
@@ -103,8 +104,7 @@ async fn start_components(
     let pid_file = config.settings.pid_file.as_deref().map(PidFile::write).transpose()?;
     let mut rng = new_rng();
     let credentials = enrolment::load_certificate(&config, &tls)?;
-    let dialer =
-        TcpDialer { tls: tls.clone(), bind_addr: Some(config.bind_addr), network: host.network() };
+    let dialer = TcpDialer::new(tls.clone(), config.bind_addr, host.network());
     let rpc = RpcEndpoint::new(dialer, identity.advertised, &sockets.cluster);
     let shutdown = ShutdownTokens::default();
     let catalog =
@@ -134,6 +134,8 @@ async fn start_components(
     if let Some(renewer) = renewer {
         group.0.spawn(in_current_sim_process(renewer.run_until_stopped(shutdown.http.clone())));
     }
+    let monitor = AddressMonitor::new(context, &cluster, &handle, host.interfaces());
+    group.0.spawn(in_current_sim_process(monitor.run_until_stopped(shutdown.leader.clone())));
     statsd::spawn_statsd_senders(&config.statsd, &handle, group);
     let services = Arc::clone(&handle).build_api_services(
         &rules,
@@ -398,6 +400,7 @@ fn log_startup_warnings(config_warnings: &[String], sockets: &ServerSockets) {
 /// that no other running agent is using the node ID that is stored there.
 fn lock_data_dir_and_load_identity(
     config: &Config,
+    host: &dyn Host,
 ) -> Result<(Option<DataDir>, AgentIdentity), ServerError> {
     let data_dir = config.data_dir.as_deref().map(DataDir::open).transpose()?;
     ConsulTakeover::find_pending_import(config)
@@ -405,7 +408,7 @@ fn lock_data_dir_and_load_identity(
         .transpose()?;
     let id =
         identity::load_or_create_node_id(config.node_id.as_deref(), config.data_dir.as_deref())?;
-    let address = advertise::AdvertisedAddress::resolve(config, &[])?;
+    let address = AdvertisedAddress::resolve(config, &[], &*host.interfaces())?;
     config.data_dir.iter().for_each(|path| address.persist(path));
     let identity = AgentIdentity {
         node: identity::resolve_node_name(config.node_name.as_ref())?,

@@ -29,6 +29,7 @@ use crate::cluster::RpcEndpoint;
 use crate::cluster::sockets::ClusterSockets;
 
 /// The name, ID and addresses of this agent.
+#[derive(Clone)]
 pub(crate) struct AgentIdentity {
     pub(crate) node: NodeName,
     /// The node's UUID.

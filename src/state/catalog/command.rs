@@ -55,7 +55,7 @@ impl Registration {
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeAttributes {
     /// The node's UUID, or empty if it has none.
     #[serde(default)]

@@ -55,7 +55,6 @@ impl CachedRead {
     }
 
     /// Leaves the entry unchanged. Only a stale read of keys gets data that is older than the entry.
-    #[expect(clippy::result_large_err, reason = "both variants have the same size")]
     fn pass_on_outdated(&self, mut response: Response) -> Result<Response, Response> {
         if !response.headers().contains_key(INDEX) {
             return Err(response);

@@ -28,7 +28,8 @@ pub(super) fn add_notices(summary: &mut Overview, agent: &AgentSelf) {
 }
 
 /// The notices about conditions that leave answers correct.
-const HARMLESS_NOTICES: [&str; 7] = [
+const HARMLESS_NOTICES: [&str; 8] = [
+    "changed_address",
     "failed_watches",
     "failing_recursors",
     "ignored_files",

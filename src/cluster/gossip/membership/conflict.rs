@@ -360,11 +360,12 @@ impl Membership {
             return;
         }
         let local = self.swim.identity();
-        let identity = local.with_generation(local.generation.max(generation) + 1);
+        let mut identity = local.with_generation(local.generation.max(generation) + 1);
+        identity.address.set_ip(self.local.moved_to.unwrap_or(local.address.ip()));
         self.local.state = LocalMemberState::Active;
         self.detector.restart_checks();
         // Both calls fail only if the new identity cannot be encoded. It differs from the previous
-        // one only in its generation, so it can.
+        // one only in its generation and address, so it can.
         let _ = self.swim.change_identity(identity, &mut self.outbox);
         let _ = self.swim.apply_many(std::iter::empty(), true, &mut self.outbox);
         self.outbox.needs_full_refresh = true;

@@ -247,7 +247,11 @@ impl Membership {
             let is_local = record.identity.name == self.swim.identity().name;
             let is_suspicion = record.state == State::Suspect;
             let is_self_suspected = is_suspicion && record.identity == *self.swim.identity();
-            return !is_local || is_self_suspected && self.conflicting_agent().is_none();
+            let is_withdrawn = matches!(
+                self.local.state,
+                LocalMemberState::Yielding(_) | LocalMemberState::AddressLost
+            );
+            return !is_local || is_self_suspected && !is_withdrawn;
         };
         *swim != record.to_swim_member()
     }

@@ -3,6 +3,7 @@
 //! A leaving agent notifies each member directly, and retries until the member acknowledges.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,6 +41,8 @@ pub(super) struct LocalMember {
     pub(super) displaced_owner: Option<(ConflictKind, Claimant)>,
     /// The last agent logged for claiming this agent's name, to avoid repeating the warning.
     pub(super) logged_claimant: Option<Claimant>,
+    /// The address for all further identities, if the agent has moved since its start.
+    pub(super) moved_to: Option<IpAddr>,
     /// When this agent announced its leave.
     pub(super) leaving_since: Option<Now>,
     /// How many more times the tags are sent to the servers. A timer is pending unless this is zero.
@@ -53,6 +56,8 @@ pub(super) enum LocalMemberState {
     /// Another agent has the same name or node ID. This agent stays out of the pool while that
     /// agent is alive.
     Yielding(NameConflict),
+    /// The host lacks the advertised address, so this agent only exchanges member lists.
+    AddressLost,
     Leaving(LeaveState),
     Left,
 }
@@ -71,6 +76,7 @@ impl LocalMember {
             departed_rival: None,
             displaced_owner: None,
             logged_claimant: None,
+            moved_to: None,
             leaving_since: None,
             tag_deliveries_left: 0,
         }
@@ -96,7 +102,9 @@ impl Membership {
 
     pub(super) fn local_status(&self) -> MemberStatus {
         match self.local.state {
-            LocalMemberState::Active | LocalMemberState::DeclaredDead => MemberStatus::Alive,
+            LocalMemberState::Active
+            | LocalMemberState::DeclaredDead
+            | LocalMemberState::AddressLost => MemberStatus::Alive,
             // An agent that could never join, because another agent has its name or node ID, still
             // shows itself as alive in its own member list.
             LocalMemberState::Yielding(_) if self.local.is_new => MemberStatus::Alive,
@@ -109,6 +117,10 @@ impl Membership {
     pub(super) fn local_record(&mut self) -> Option<MemberRecord> {
         let left = match self.local.state {
             LocalMemberState::Active => None,
+            // The tags carry the reason to the other members.
+            LocalMemberState::AddressLost => {
+                return Some(MemberRecord { state: State::Down, ..self.build_local_record(None) });
+            }
             LocalMemberState::Leaving(_) => Some(self.swim.identity().generation),
             LocalMemberState::DeclaredDead
             | LocalMemberState::Yielding(_)

@@ -35,6 +35,8 @@ mod unreachable;
 
 mod local;
 
+mod address;
+
 mod conflict;
 
 mod reconnect;
@@ -277,7 +279,7 @@ impl Membership {
         if let Some(origin) = &datagram.forwarded_ack {
             self.detector.record_reply(origin);
         }
-        if self.conflicting_agent().is_some() || self.local.is_leaving() {
+        if !matches!(self.local.state, LocalMemberState::Active | LocalMemberState::DeclaredDead) {
             // This agent is leaving or has withdrawn from the pool. Do not pass the datagram to
             // foca, which would refute the reports that this agent is suspect or down.
             return Ok(());

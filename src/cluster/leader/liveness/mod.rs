@@ -357,7 +357,10 @@ impl Inquiry {
 
     fn is_gossip_port_blocked(&self, now: Now) -> bool {
         let unanswered_for = now.since(self.answered_at.unwrap_or_default().max(self.since));
-        self.node.is_accused() && !self.node.is_marked_failed && RECONNECT_TIME <= unanswered_for
+        self.node.is_accused()
+            && !self.node.is_marked_failed
+            && self.node.caller_address.is_some()
+            && RECONNECT_TIME <= unanswered_for
     }
 
     /// Returns whether gossip and the catalog agree that the agent has failed. Gossip keeps trying

@@ -29,7 +29,7 @@ pub struct ObservedNode {
     /// `None` if the node has a host name instead of an IP address.
     pub(super) gossip_address: Option<SocketAddr>,
     /// The address by which the agent identifies itself on RPC connections. `None` if another agent
-    /// has taken it over.
+    /// has taken it over, or the host has lost it.
     pub(super) caller_address: Option<SocketAddr>,
 }
 
@@ -130,7 +130,8 @@ impl NodeSources<'_> {
             standbys: BTreeSet::new(),
             role,
             gossip_address: Some(member.gossip_address()),
-            caller_address: Some(caller_address(member)),
+            caller_address: Some(caller_address(member))
+                .filter(|_| !member.tags.has_lost_address()),
         })
     }
 

@@ -99,9 +99,11 @@ impl ClusterBootstrapper {
             }
             *phase = BootstrapPhase::CollectingPromises;
         }
+        // This server comes first, with the address that it now advertises.
+        let founder = servers.first().map_or(self.local_node.address, |own| own.address);
         let others = servers.iter().filter(|server| server.id != self.network.local_id);
         let requests = others.map(|server| async move {
-            let message = BootstrapMessage::Promise { founder: self.local_node.address };
+            let message = BootstrapMessage::Promise { founder };
             let call = (RpcMethod::Bootstrap, PROMISE_TIMEOUT);
             self.network.call::<_, ()>((server.id, server.address), call, message).await
         });

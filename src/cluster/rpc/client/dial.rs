@@ -2,6 +2,8 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -39,6 +41,11 @@ pub trait Dialer: Send + Sync + 'static {
         stream: Self::RawStream,
         to: SocketAddr,
     ) -> impl Future<Output = io::Result<Self::Stream>> + Send;
+
+    /// Counts the changes of this host's address. A stream from before one is silently broken.
+    fn address_epoch(&self) -> u64 {
+        0
+    }
 }
 
 /// Opens TCP connections, with TLS if it is configured.
@@ -48,6 +55,15 @@ pub struct TcpDialer {
     /// The preferred source address, from the `bind_addr` setting.
     pub bind_addr: Option<IpAddr>,
     pub network: Network,
+    /// See [`Dialer::address_epoch`].
+    pub address_epoch: Arc<AtomicU64>,
+}
+
+impl TcpDialer {
+    #[must_use]
+    pub fn new(tls: AgentTls, bind_addr: IpAddr, network: Network) -> Self {
+        Self { tls, bind_addr: Some(bind_addr), network, address_epoch: Arc::default() }
+    }
 }
 
 impl Dialer for TcpDialer {
@@ -73,6 +89,10 @@ impl Dialer for TcpDialer {
         to: SocketAddr,
     ) -> io::Result<AgentConnection> {
         self.tls.connect_rpc(stream, to).await
+    }
+
+    fn address_epoch(&self) -> u64 {
+        self.address_epoch.load(Ordering::Relaxed)
     }
 }
 

@@ -8,7 +8,7 @@ mod queue;
 mod dial;
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -19,8 +19,9 @@ use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcCall, RpcError, RpcFuture, RpcLane, RpcTransport};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout_at};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 pub(in crate::rpc) use self::dial::configure_socket;
@@ -49,6 +50,8 @@ pub struct RpcClientOptions {
 struct RpcClientInner<D> {
     dialer: D,
     options: RpcClientOptions,
+    /// The current value of `options.local_addr`.
+    local_addr: watch::Sender<Option<SocketAddr>>,
     /// One queue for each peer and traffic class that has a connection, or calls waiting for one.
     queues: Mutex<HashMap<(SocketAddr, RpcLane), Arc<CallQueue>>>,
     /// Throttles the warning about a server's connection limit.
@@ -69,8 +72,17 @@ impl<D: Dialer> RpcClient<D> {
     #[must_use]
     pub fn with_dialer(dialer: D, options: RpcClientOptions) -> Self {
         let (queues, limit_warning) = (Mutex::default(), LogThrottle::default());
-        let shared = Arc::new(RpcClientInner { dialer, options, queues, limit_warning });
+        let local_addr = watch::Sender::new(options.local_addr);
+        let shared =
+            Arc::new(RpcClientInner { dialer, options, local_addr, queues, limit_warning });
         Self { shared, tasks: Mutex::default() }
+    }
+
+    /// Reopens all connections with another address in the handshake. `None` means that the host has
+    /// lost its address: calls are then anonymous, so they are no sign of life, and those of Raft fail.
+    pub fn set_local_ip(&self, ip: Option<IpAddr>) {
+        let port = self.shared.options.local_addr.map(|it| it.port());
+        self.shared.local_addr.send_replace(ip.zip(port).map(SocketAddr::from));
     }
 
     /// Queues a call, and spawns a connection task if there is none for this peer and the call's
@@ -111,6 +123,16 @@ impl<D: Dialer> RpcTransport for RpcClient<D> {
                     format!("a call of {bytes} bytes exceeds the limit of {RPC_BODY_BYTES_MAX}");
                 return Err(RpcError::Refused(reason));
             }
+            // A leader that only makes calls would keep its role, but receive no writes.
+            let is_lost = self.shared.options.local_addr.is_some()
+                && self.shared.local_addr.borrow().is_none();
+            if is_lost && call.method.traffic_class() != RpcLane::Requests {
+                sleep(call.connect_timeout.min(call.timeout)).await;
+                return Err(RpcError::Unsent {
+                    to,
+                    reason: "this host has lost its address".to_owned(),
+                });
+            }
             let started = Instant::now();
             let deadline = started + call.timeout.min(TIMEOUT_MAX);
             let send_deadline = deadline.min(started + call.connect_timeout.min(TIMEOUT_MAX));
@@ -134,15 +156,23 @@ impl<D: Dialer> RpcClientInner<D> {
     /// Runs the connection for one peer and traffic class, and reconnects as long as calls are
     /// queued.
     async fn maintain_connection(&self, to: SocketAddr, lane: RpcLane, queue: &Arc<CallQueue>) {
+        let mut local_addr = self.local_addr.subscribe();
         loop {
-            let hello = RpcHello::new(lane, self.options.local_addr);
-            if let Some(stream) =
-                dial::connect_with_retry(&self.dialer, to, hello, &self.limit_warning, queue).await
-            {
-                let Err(cause) = drive_connection(FramedStream::new(stream), queue).await;
-                tracing::debug!(%to, ?lane, reason = %cause, "lost an RPC connection");
-                queue.fail_sent_calls(&cause.to_string());
-                (self.options.on_disconnect)(to);
+            let hello = RpcHello::new(lane, *local_addr.borrow_and_update());
+            let connection = async {
+                let stream =
+                    dial::connect_with_retry(&self.dialer, to, hello, &self.limit_warning, queue)
+                        .await?;
+                drive_connection(FramedStream::new(stream), queue).await.err()
+            };
+            tokio::select! {
+                biased;
+                Ok(()) = local_addr.changed() => queue.fail_sent_calls("this host's address has changed"),
+                cause = connection => if let Some(cause) = cause {
+                    tracing::debug!(%to, ?lane, reason = %cause, "lost an RPC connection");
+                    queue.fail_sent_calls(&cause.to_string());
+                    (self.options.on_disconnect)(to);
+                },
             }
             // Check and remove the queue under one lock, so that no call is added to a queue whose
             // task has exited.

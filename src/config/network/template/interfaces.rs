@@ -13,7 +13,7 @@ use nix::sys::socket::SockaddrStorage;
 
 /// The host's network interfaces that have an address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NetworkInterfaces {
+pub struct NetworkInterfaces {
     /// Grouped by interface, with each interface's IPv4 addresses first.
     pub(super) addresses: Vec<InterfaceAddress>,
     /// The interface of the default route.
@@ -40,9 +40,10 @@ pub(super) const FLAG_NAMES: [(&str, InterfaceFlags); 5] = [
 ];
 
 impl NetworkInterfaces {
-    /// Queries the kernel for the interfaces. Returns an empty set if the query fails.
-    pub(crate) fn from_system() -> Self {
-        let Ok(entries) = getifaddrs() else { return Self::default() };
+    /// Queries the kernel for the interfaces. Returns `None` if the query fails.
+    #[must_use]
+    pub fn read() -> Option<Self> {
+        let entries = getifaddrs().ok()?;
         // The kernel lists all interfaces, then all IPv4 addresses, then all IPv6 addresses.
         // Regroup them by interface.
         let mut names: Vec<Arc<str>> = Vec::new();
@@ -64,17 +65,42 @@ impl NetworkInterfaces {
         addresses.sort_by_key(|(index, _)| *index);
         let addresses =
             addresses.into_iter().map(|(_, address)| address).take(INTERFACE_ADDRESSES_MAX);
-        Self {
+        Some(Self {
             addresses: addresses.collect(),
             default_interface: default_route_interface().map(Arc::from),
-        }
+        })
+    }
+
+    /// Returns whether an interface that is up has this address.
+    #[must_use]
+    pub fn has(&self, ip: IpAddr) -> bool {
+        self.active_addresses().any(|(_, own)| own == ip)
+    }
+
+    #[must_use]
+    pub fn without(&self, ip: IpAddr) -> Self {
+        let mut rest = self.clone();
+        rest.addresses.retain(|address| address.net.addr() != ip);
+        rest
     }
 
     /// Returns the name and address of the interfaces that are up, in the order that templates see
     /// them.
-    pub(crate) fn active_addresses(&self) -> impl Iterator<Item = (&str, IpAddr)> {
+    pub fn active_addresses(&self) -> impl Iterator<Item = (&str, IpAddr)> {
         let active = self.addresses.iter().filter(|address| address.is_up());
         active.map(|address| (&*address.name, address.net.addr()))
+    }
+}
+
+/// Describes a simulated host by the names and addresses of its interfaces, which are all up.
+impl<'a> FromIterator<(&'a str, IpAddr)> for NetworkInterfaces {
+    fn from_iter<I: IntoIterator<Item = (&'a str, IpAddr)>>(interfaces: I) -> Self {
+        let addresses = interfaces.into_iter().map(|(name, ip)| InterfaceAddress {
+            name: name.into(),
+            flags: InterfaceFlags::IFF_UP,
+            net: ip.into(),
+        });
+        Self { addresses: addresses.collect(), default_interface: None }
     }
 }
 

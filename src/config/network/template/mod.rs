@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Invariants:
-//! - Only [`NetworkInterfaces::from_system`] performs I/O. Interfaces are passed in as data, so
+//! - Only [`NetworkInterfaces::read`] performs I/O. Interfaces are passed in as data, so
 //!   tests can be table-driven.
 //! - The output matches Consul 1.8.7 on the same host, including its quirks:
 //!   `include "flags" "forwardable|up"` matches either flag, and `exclude "type" "ipv4|ipv6"`
@@ -44,7 +44,7 @@ mod math;
 
 use lictor_base::model::limits::TEMPLATE_BYTES_MAX;
 
-pub(crate) use self::interfaces::NetworkInterfaces;
+pub use self::interfaces::NetworkInterfaces;
 
 pub(crate) fn is_template(text: &str) -> bool {
     text.contains("{{")

@@ -12,6 +12,8 @@ mod gray;
 
 mod link;
 
+mod address;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -21,7 +23,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::util::lock::lock;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -137,7 +139,7 @@ impl SimNetwork {
         let process = state.next_id();
         state.hosts.insert(ip, Some(process));
         state.powered_off.remove(&ip);
-        SimHost { shared: Arc::clone(&self.shared), ip, process }
+        SimHost { shared: Arc::clone(&self.shared), address: watch::Sender::new(ip), process }
     }
 
     /// Makes `name` resolve to `ip`.
@@ -192,13 +194,13 @@ impl SimNetwork {
 #[derive(Clone)]
 pub(crate) struct SimHost {
     shared: Arc<SharedNetwork>,
-    pub(crate) ip: IpAddr,
+    address: watch::Sender<IpAddr>,
     process: u64,
 }
 
 impl fmt::Debug for SimHost {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.ip.fmt(out)
+        self.ip().fmt(out)
     }
 }
 
@@ -207,10 +209,10 @@ impl SimHost {
     /// killed.
     pub(crate) fn close_all_sockets(&self) {
         let mut state = self.shared.lock();
-        if state.hosts.get(&self.ip) == Some(&Some(self.process)) {
-            state.hosts.insert(self.ip, None);
-            state.inboxes.retain(|address, _| address.ip() != self.ip);
-            state.listeners.retain(|address, _| address.ip() != self.ip);
+        if state.hosts.get(&self.ip()) == Some(&Some(self.process)) {
+            state.hosts.insert(self.ip(), None);
+            state.inboxes.retain(|address, _| address.ip() != self.ip());
+            state.listeners.retain(|address, _| address.ip() != self.ip());
         }
         let connections: Vec<u64> = state.connections.keys().copied().collect();
         for number in connections {
@@ -225,7 +227,7 @@ impl SimHost {
 
     /// Simulates one round trip to `peer`. Returns whether both packets arrived.
     async fn ping(&self, peer: SocketAddr) -> bool {
-        let local = SocketAddr::new(self.ip, 0);
+        let local = SocketAddr::new(self.ip(), 0);
         for (from, to) in [(local, peer), (peer, local)] {
             let time = self.shared.lock().random_latency(from.ip(), to.ip());
             let Some(queued) = self.shared.lock().link.send_packet(SYN_BYTES) else { return false };

@@ -22,18 +22,18 @@ use crate::sim::network::{DatagramInbox, SimHost};
 impl SimHost {
     /// Binds the gossip pool's UDP socket and TCP listener to `port`.
     pub(crate) fn bind_gossip_sockets(&self, port: u16) -> PoolSockets {
-        let address = SocketAddr::new(self.ip, port);
+        let address = SocketAddr::new(self.ip(), port);
         let inbox =
             DatagramInbox { process: self.process, datagrams: VecDeque::new(), waker: None };
         self.shared.lock().inboxes.insert(address, inbox);
-        let datagrams = SimSocket { host: self.clone(), address };
+        let datagrams = SimSocket { host: self.clone(), port };
         let (listener, dialer) = (Box::new(self.listen(port)), Arc::new(self.clone()));
         PoolSockets::from_parts(Box::new(datagrams), listener, dialer, Some(port))
     }
 
     pub(crate) fn listen(&self, port: u16) -> SimListener {
         let (sender, receiver) = mpsc::unbounded_channel();
-        self.shared.lock().listeners.insert(SocketAddr::new(self.ip, port), sender);
+        self.shared.lock().listeners.insert(SocketAddr::new(self.ip(), port), sender);
         SimListener(Mutex::new(receiver))
     }
 
@@ -47,13 +47,13 @@ impl SimHost {
         let refused = || io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused");
         let (streams, from, listener) = {
             let mut state = self.shared.lock();
-            if state.is_rejected(self.ip, to.ip()) {
+            if state.is_rejected(self.ip(), to.ip()) {
                 return Err(refused());
             }
             let process = state.hosts.get(&to.ip()).copied().flatten().ok_or_else(refused)?;
             let listener = state.listeners.get(&to).cloned().ok_or_else(refused)?;
             let port = u16::try_from(state.next_id() % 20_000).unwrap_or_default() + 40_000;
-            let from = SocketAddr::new(self.ip, port);
+            let from = SocketAddr::new(self.ip(), port);
             let ends = [(self.process, from), (process, to)];
             (state.open_connection(&self.shared, ends), from, listener)
         };
@@ -125,7 +125,7 @@ impl StreamDialer for SimHost {
             let is_blocked = self.shared.lock().udp_blocked.contains(&to.ip());
             let is_closed = || {
                 let state = self.shared.lock();
-                state.is_rejected(self.ip, to.ip()) || !state.inboxes.contains_key(&to)
+                state.is_rejected(self.ip(), to.ip()) || !state.inboxes.contains_key(&to)
             };
             if !is_blocked && self.ping(to).await && is_closed() {
                 return true;
@@ -139,13 +139,19 @@ impl StreamDialer for SimHost {
 /// A simulated UDP socket.
 struct SimSocket {
     host: SimHost,
-    address: SocketAddr,
+    port: u16,
+}
+
+impl SimSocket {
+    fn address(&self) -> SocketAddr {
+        SocketAddr::new(self.host.ip(), self.port)
+    }
 }
 
 impl DatagramSocket for SimSocket {
     fn poll_readable(&self, context: &mut Context<'_>) -> Poll<()> {
         let mut state = self.host.shared.lock();
-        match state.inboxes.get_mut(&self.address) {
+        match state.inboxes.get_mut(&self.address()) {
             Some(inbox) if !inbox.datagrams.is_empty() => return Poll::Ready(()),
             Some(inbox) => inbox.waker = Some(context.waker().clone()),
             None => {}
@@ -155,7 +161,7 @@ impl DatagramSocket for SimSocket {
 
     fn try_receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
         let mut state = self.host.shared.lock();
-        let inbox = state.inboxes.get_mut(&self.address);
+        let inbox = state.inboxes.get_mut(&self.address());
         let next = inbox.and_then(|inbox| inbox.datagrams.pop_front());
         let (bytes, from) = next.ok_or(io::ErrorKind::WouldBlock)?;
         let length = bytes.len().min(buffer.len());
@@ -167,8 +173,8 @@ impl DatagramSocket for SimSocket {
         let shared = &self.host.shared;
         let mut state = shared.lock();
         let Some(queued) = state.link.send_packet(datagram.len()) else { return };
-        let at = Instant::now() + queued + state.random_latency(self.address.ip(), to.ip());
-        let (from, bytes) = (self.address, datagram.to_vec());
+        let at = Instant::now() + queued + state.random_latency(self.address().ip(), to.ip());
+        let (from, bytes) = (self.address(), datagram.to_vec());
         state.schedule_packet_arrival(shared, at, super::Packet::Datagram { from, to, bytes });
     }
 }
@@ -177,8 +183,8 @@ impl Drop for SimSocket {
     fn drop(&mut self) {
         let mut state = self.host.shared.lock();
         let is_own = |inbox: &DatagramInbox| inbox.process == self.host.process;
-        if state.inboxes.get(&self.address).is_some_and(is_own) {
-            state.inboxes.remove(&self.address);
+        if state.inboxes.get(&self.address()).is_some_and(is_own) {
+            state.inboxes.remove(&self.address());
         }
     }
 }

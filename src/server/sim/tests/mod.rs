@@ -19,6 +19,8 @@ mod outage;
 
 mod outdated;
 
+mod addresses;
+
 mod large_services;
 
 mod response_cache;
@@ -100,7 +102,8 @@ mod scripts {
         moved_together narrow_link new_addresses outdated_server
         paused_while_loading primary_agent_restarts
         primary_cut_off primary_gets_a_check_while_starting primary_on_a_server primary_starts_late
-        primary_starts_slowly rejected_agent removed_lease restarted_leader routine_restarts
+        primary_starts_slowly rejected_agent removed_lease renumbered_site
+        restarted_leader routine_restarts
         servers_die_before_prefetch site_shutdown slow_agent slow_disk slow_disks slow_leader
         slow_network standbys_lost_with_primary tags_change_behind_a_bridge
         tags_change_during_isolation tags_change_without_budget token_after_restart updates

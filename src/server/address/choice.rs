@@ -1,14 +1,14 @@
 //! Chooses the address that this agent advertises to the others.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use lictor_base::durable;
-use lictor_base::model::address::wildcard_bind_address;
-use lictor_config::Config;
+use lictor_config::{Config, NetworkInterfaces};
 
 use crate::ServerError;
+use crate::address::interfaces::HostInterfaces;
 
 /// The address that the agent advertises.
 #[derive(Debug)]
@@ -26,26 +26,46 @@ impl AdvertisedAddress {
     pub(crate) fn resolve(
         config: &Config,
         token_servers: &[SocketAddr],
+        host: &dyn HostInterfaces,
     ) -> Result<Self, ServerError> {
-        let bound = Some(config.bind_addr).filter(|ip| !ip.is_unspecified());
-        if let Some(ip) = config.advertise_addr.or(bound) {
+        if let Some(ip) = configured_address(config) {
             return Ok(Self { ip, explanation: None, should_persist: false });
         }
         // Host names are skipped, because this agent may be the system's resolver.
         let seeds = config.join.retry_join.iter().chain(&config.join.start_join);
         let seeds = seeds.filter_map(|seed| seed.host.parse().ok());
         let servers = seeds.chain(token_servers.iter().map(SocketAddr::ip));
-        let sources: Vec<_> = servers.filter_map(source_address_towards).collect();
+        let sources: Vec<_> = servers.filter_map(|ip| host.source_towards(ip)).collect();
         let previous = config.data_dir.as_deref().and_then(read_previous);
-        Self::choose(&lictor_config::private_addresses(), previous, &sources)
+        Self::choose(&private_addresses(&host.read().unwrap_or_default()), previous, &sources)
+    }
+
+    /// Applies the same rules after the loss of an address, but only to usable addresses. `earlier` are
+    /// the addresses that the agent has advertised before.
+    pub(super) fn choose_replacement(
+        config: &Config,
+        interfaces: &NetworkInterfaces,
+        earlier: &[IpAddr],
+        sources: &[IpAddr],
+    ) -> Option<IpAddr> {
+        let allowed = &config.join.allowed_cidrs;
+        let is_usable = |ip: &IpAddr| {
+            is_usable_for_move(interfaces, *ip)
+                && (allowed.is_empty() || allowed.iter().any(|it| it.contains(ip)))
+        };
+        if let Some(ip) = configured_address(config) {
+            let can_listen = config.bind_addr.is_unspecified() || interfaces.has(config.bind_addr);
+            return Some(ip).filter(|ip| can_listen && is_usable(ip));
+        }
+        let mut private = private_addresses(interfaces);
+        private.retain(|(_, ip)| is_usable(ip));
+        Some(Self::choose(&private, earlier.iter().copied().find(is_usable), sources).ok()?.ip)
     }
 
     /// Stores an automatically chosen address in the data directory, which must be locked.
     pub(crate) fn persist(&self, data_dir: &Path) {
-        if self.should_persist && read_previous(data_dir) != Some(self.ip) {
-            // The file is only a preference, so a full disk must not prevent the start.
-            let path = data_dir.join(ADVERTISE_ADDR_FILE);
-            drop(durable::write_atomically(&path, self.ip.to_string().as_bytes()));
+        if self.should_persist {
+            store_preference(data_dir, self.ip);
         }
     }
 
@@ -91,12 +111,38 @@ fn read_previous(data_dir: &Path) -> Option<IpAddr> {
     fs_err::read_to_string(data_dir.join(ADVERTISE_ADDR_FILE)).ok()?.trim().parse().ok()
 }
 
-/// Looks up the route to `server`. Connecting a UDP socket sends nothing, so any port works.
-fn source_address_towards(server: IpAddr) -> Option<IpAddr> {
-    let server = SocketAddr::new(server, 1);
-    let socket = UdpSocket::bind(wildcard_bind_address(server)).ok()?;
-    socket.connect(server).ok()?;
-    Some(socket.local_addr().ok()?.ip())
+/// Makes the next start prefer `ip`, if it has to choose an address.
+pub(super) fn store_preference(data_dir: &Path, ip: IpAddr) {
+    if read_previous(data_dir) != Some(ip) {
+        // The file is only a preference, so a full disk must not prevent the start.
+        let path = data_dir.join(ADVERTISE_ADDR_FILE);
+        drop(durable::write_atomically(&path, ip.to_string().as_bytes()));
+    }
+}
+
+pub(super) fn configured_address(config: &Config) -> Option<IpAddr> {
+    config.advertise_addr.or(Some(config.bind_addr).filter(|ip| !ip.is_unspecified()))
+}
+
+/// Returns whether the host has `ip`, and other machines can be expected to reach it.
+pub(super) fn is_usable_for_move(interfaces: &NetworkInterfaces, ip: IpAddr) -> bool {
+    let is_link_local = match ip {
+        IpAddr::V4(ip) => ip.is_link_local(),
+        IpAddr::V6(ip) => ip.is_unicast_link_local(),
+    };
+    !is_link_local
+        && !ip.is_loopback()
+        && interfaces.active_addresses().any(|(name, own)| own == ip && !is_container_bridge(name))
+}
+
+/// Returns the addresses of RFC 1918, and those of RFC 6598, which go-sockaddr also treats as private.
+/// Each has the name of its interface.
+fn private_addresses(interfaces: &NetworkInterfaces) -> Vec<(String, IpAddr)> {
+    let private = interfaces.active_addresses().filter(|(_, ip)| match ip {
+        IpAddr::V4(ip) => ip.is_private() || matches!(ip.octets(), [100, 64..128, ..]),
+        IpAddr::V6(_) => false,
+    });
+    private.map(|(interface, ip)| (interface.to_owned(), ip)).collect()
 }
 
 /// Returns whether an interface has a name that container engines and libvirt give their bridges.
@@ -145,6 +191,30 @@ mod tests {
             let chosen = choose(interfaces, previous, sources).map(|address| address.ip);
             let expected = expected.map(|number| IpAddr::from([10, 0, 0, number]));
             assert_eq!(chosen, expected, "{interfaces}, before {previous}, routes {sources}");
+        }
+    }
+
+    #[test]
+    fn only_a_usable_address_replaces_a_lost_one() {
+        for (interface, address, is_chosen, is_accepted_from_template) in [
+            ("eth0", "10.0.0.2", true, true),
+            ("eth0", "192.0.2.2", false, true),
+            ("eth0", "10.9.0.2", false, false),
+            ("docker0", "10.0.0.2", false, false),
+            ("eth0", "169.254.0.2", false, false),
+            ("eth0", "fe80::2", false, false),
+            ("lo", "127.0.0.1", false, false),
+        ] {
+            let (ip, mut config) = (address.parse().unwrap(), Config::new(false));
+            config.join.allowed_cidrs = ["10.0.0.0/24", "127.0.0.0/8", "128.0.0.0/1", "::/0"]
+                .map(|it| it.parse().unwrap())
+                .into();
+            let interfaces = [(interface, ip)].into_iter().collect();
+            for (rendered, expected) in [(None, is_chosen), (Some(ip), is_accepted_from_template)] {
+                config.advertise_addr = rendered;
+                let chosen = AdvertisedAddress::choose_replacement(&config, &interfaces, &[], &[]);
+                assert_eq!(chosen, expected.then_some(ip), "{interface} {address} {rendered:?}");
+            }
         }
     }
 
