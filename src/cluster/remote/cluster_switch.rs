@@ -82,7 +82,7 @@ impl CatalogCache {
     /// A server up to 0.17.0 reports its revision and its age only to a request without revisions.
     async fn is_next_server_behind_with_a_leader(&self) -> bool {
         let response = self.fetch_changes(&SubscribeRequest::default()).await;
-        let revision_min = lock(&self.shared.state).revision_min;
+        let revision_min = self.required_revision();
         response.is_ok_and(|it| !it.is_behind && it.age.is_none() && it.revision < revision_min)
     }
 

@@ -61,7 +61,7 @@ pub(super) struct AgentRead {
     pub(super) ended: HistoryTimestamp,
     /// Number of healthy instances returned.
     pub(super) healthy: usize,
-    /// The revision of the agent's cache.
+    /// The highest revision of the servers that the agent has received.
     pub(super) revision: Revision,
     /// The highest number in the ID of an instance, which for `STEADY_SERVICE` only grows.
     pub(super) newest: Option<u32>,

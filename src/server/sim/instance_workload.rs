@@ -215,7 +215,7 @@ impl InstanceWorkload {
                     view.service(service).into_iter().flat_map(|it| it.instances.keys());
                 let numbers =
                     instances.filter_map(|(_, id)| id.as_str().split_once('-')?.1.parse().ok());
-                Some((healthy?, view.revision(), numbers.max()))
+                Some((healthy?, agent.cache.required_revision(), numbers.max()))
             });
             if let Some((healthy, revision, newest)) = query.await.flatten() {
                 let ended = self.recorder.now();
