@@ -376,7 +376,8 @@ impl PoolDriver {
             }
             ExchangeOrigin::Join { reply, is_last } => {
                 let result = match result {
-                    Ok(_) if !is_last => {
+                    Ok(seed) if !is_last => {
+                        self.membership.add_seed_as_witness(&seed, to, &fetched);
                         return self.exchanges.deferred_joins.push(DeferredJoin {
                             to,
                             reply,

@@ -11,6 +11,7 @@
 //! If both agents are already members, the newer one wins. This happens when two pools merge, or
 //! when one agent runs a version without this check. SWIM has no other way to distinguish them.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -194,6 +195,25 @@ impl Membership {
         if conflict.witnesses.is_empty() {
             let others = others.iter().map(|record| record.identity.address);
             conflict.witnesses = others.take(WITNESSES_MAX).collect();
+        }
+    }
+
+    /// Also asks a seed that knows the conflicting agent, because the addresses in its `records`,
+    /// including its own, may be outdated.
+    pub(in crate::gossip) fn add_seed_as_witness(
+        &mut self,
+        name: &NodeName,
+        address: SocketAddr,
+        records: &BTreeMap<NodeName, MemberRecord>,
+    ) {
+        let LocalMemberState::Yielding(NameConflict { rival, witnesses, .. }) =
+            &mut self.local.state
+        else {
+            return;
+        };
+        let knows_rival = records.get(&rival.name).is_some_and(|it| it.identity == *rival);
+        if knows_rival && *name != rival.name && !witnesses.contains(&address) {
+            witnesses.insert(0, address);
         }
     }
 
