@@ -680,7 +680,7 @@ class Addresses(ClusterTest):
             names = {"consul.service": self.first, "client-1.node": client, "web.service": client}
             for name, host in names.items():
                 for asked in self.first, client:
-                    until(lambda a=asked, n=name, h=host: a.dig(f"{n}.consul") == [h.address], f"{name} at {asked.name}")
+                    until(lambda a=asked, n=name, h=host: a.dig(f"{n}.consul") == [h.address], f"{name} is current")
             self.wait_for_writes(client)
 
         wait_for_addresses()
@@ -689,10 +689,33 @@ class Addresses(ClusterTest):
             self.network.move(host)
             wait_for_addresses()
             self.assertIn(f"lost its advertised address {old}", host.run("lictor status", self.token).stdout)
-            host.output(f"ip address add {old}/24 dev eth0")
-            host.address = old
-            wait_for_addresses()
             self.assertNotIn("next start", host.output("lictor reload", self.token) + host.log())
+            host.output(f"ip address add {old}/24 dev eth0")
+            host.address, temporary = old, host.address
+            wait_for_addresses()
+            host.output("lictor reload", self.token)
+            host.output("echo 1 >/proc/sys/net/ipv4/conf/eth0/promote_secondaries")
+            host.output(f"ip address del {temporary}/24 dev eth0")
+            wait_for_addresses()
+            self.assertNotIn("still registered", host.log())
+
+    def test_all_servers_move_at_once(self):
+        self.create_cluster()
+        for host in self.servers:
+            host.inside = host.prefix
+            self.network.move(host)
+        expected = [host.address for host in self.servers]
+        until(lambda: self.clients[0].dig("consul.service.consul") == expected, "the servers' new addresses")
+        self.wait_for_writes(*self.members)
+
+    def test_lone_server_avoids_an_interface_that_its_clients_cannot_reach(self):
+        self.init()
+        self.enrol_clients()
+        self.wait_for_web(self.first)
+        self.first.output("ip link add eth1 up type veth peer name other && ip link set other up")
+        self.first.output("ip address add 192.168.50.2/24 dev eth1 && ip link set eth0 down")
+        until(lambda: "not reachable from 192.168.50.2" in self.first.log(), "the refusal to move")
+        self.assertEqual((self.first.data / "advertise-addr").read_text(), self.first.address)
 
 
 def select_tests(patterns):

@@ -3,7 +3,7 @@
 //! | the address | the agent |
 //! |---|---|
 //! | was never on this host, or returns within [`SETTLING_TIME`] | does nothing |
-//! | is gone, and its rule gives one that reaches a server | moves there |
+//! | is gone, and its rule gives one that reaches the cluster | moves there |
 //! | is gone, without such a replacement | gives no more signs of life, unless it is the only voter |
 //! | replaced an earlier one that has returned | moves back |
 //!
@@ -54,6 +54,10 @@ pub(crate) struct AddressMonitor {
     state: AddressState,
     /// The addresses that this agent has had to leave, the first one first.
     earlier: Vec<IpAddr>,
+    /// The address from which the agent has last moved back.
+    temporary: Option<TemporaryAddress>,
+    /// The interface that has, or last had, the advertised address.
+    interface: Option<String>,
     host: Arc<dyn HostInterfaces>,
     sockets: SocketRebinder,
     lan_pool: PoolHandle,
@@ -75,6 +79,12 @@ enum AddressState {
     Missing(Instant),
     /// The address is missing, and the other agents no longer get signs of life.
     Withdrawn,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct TemporaryAddress {
+    ip: IpAddr,
+    is_lost: bool,
 }
 
 /// The part of a move that the main loop applies, because it has the reloaded services.
@@ -99,6 +109,8 @@ impl AddressMonitor {
             identity: identity.clone(),
             state: if is_chosen { AddressState::Present } else { AddressState::Foreign },
             earlier: Vec::new(),
+            temporary: None,
+            interface: None,
             host,
             sockets: cluster.sockets.clone(),
             lan_pool: cluster.lan_pool.clone(),
@@ -123,12 +135,12 @@ impl AddressMonitor {
         let mut changes = self.host.watch();
         loop {
             let interfaces = self.host.read();
-            let before = self.identity.advertised;
+            let before = (self.identity.advertised, self.temporary);
             if let Some(interfaces) = &interfaces {
                 Box::pin(self.check(interfaces)).await;
             }
             sleep(CHECK_INTERVAL).await;
-            let is_settled = before == self.identity.advertised
+            let is_settled = before == (self.identity.advertised, self.temporary)
                 && matches!(self.state, AddressState::Foreign | AddressState::Present);
             // A problem may end without a change of the interfaces.
             let has_problems = !self.catalog.problems.of_source(ProblemSource::Address).is_empty();
@@ -140,17 +152,29 @@ impl AddressMonitor {
 
     async fn check(&mut self, interfaces: &NetworkInterfaces) {
         let is_present = interfaces.has(self.identity.advertised);
+        // This excludes what this check discovers, because the services have not followed yet.
+        let temporary = self.temporary.filter(|it| it.is_lost).map(|it| it.ip);
+        let former = self.earlier.iter().copied().chain(temporary);
+        let lost: Vec<_> = former.filter(|ip| !interfaces.has(*ip)).collect();
         for pool in self.wan_pool.iter().chain([&self.lan_pool]) {
             pool.set_address_missing(!is_present && self.state != AddressState::Foreign);
         }
         let obstacle = if is_present {
+            self.interface = interface_of(interfaces, self.identity.advertised).map(str::to_owned);
+            if let Some(temporary) = &mut self.temporary
+                && !temporary.is_lost
+                && !interfaces.has(temporary.ip)
+            {
+                temporary.is_lost = true;
+                // A reload may have rendered the templates while the host had both addresses.
+                self.update_registrations(interfaces.clone()).await;
+            }
             self.stay_or_move_back(interfaces).await;
             None
         } else {
             self.move_or_withdraw(interfaces).await
         };
         let loss = obstacle.map(|it| it.describe(self.identity.advertised, self.is_only_voter()));
-        let lost: Vec<_> = self.earlier.iter().copied().filter(|ip| !interfaces.has(*ip)).collect();
         let leftovers = report::describe_leftovers(&self.config, &self.agent.local(), &lost);
         self.catalog.problems.set(ProblemSource::Address, loss.into_iter().chain(leftovers));
     }
@@ -181,7 +205,7 @@ impl AddressMonitor {
             let others = interfaces.without(self.identity.advertised);
             if let Ok((address, config)) = self.apply_rule(&others)
                 && address == returned
-                && self.reaches_a_server(address, interfaces).await
+                && self.reaches_cluster(address, interfaces).await
                 && self
                     .sockets
                     .rebind(&config, &self.lan_pool, self.wan_pool.as_ref())
@@ -226,7 +250,7 @@ impl AddressMonitor {
         // Listen first. If all servers have new addresses, each waits until it reaches another.
         let bound = self.sockets.rebind(&config, &self.lan_pool, self.wan_pool.as_ref()).await;
         bound.map_err(|error| Obstacle::Unbound(error.to_string()))?;
-        if !self.reaches_a_server(address, interfaces).await {
+        if !self.reaches_cluster(address, interfaces).await {
             return Err(Obstacle::Unreachable(address));
         }
         self.move_to(address, config, interfaces.clone()).await;
@@ -251,10 +275,18 @@ impl AddressMonitor {
         Ok((address.ok_or(Obstacle::NoReplacement)?, config))
     }
 
-    /// Returns whether a server accepts a connection from `source`, or this agent needs none.
-    async fn reaches_a_server(&self, source: IpAddr, interfaces: &NetworkInterfaces) -> bool {
-        let (servers, seeds) = (self.other_servers(), &self.config.join.retry_join);
-        if self.is_only_voter() || (servers.is_empty() && seeds.is_empty()) {
+    /// Returns whether another agent accepts a connection from `source`, or none has to.
+    ///
+    /// That must be a server, unless this is a server whose peers may have moved too, or that has none.
+    /// The client agents then spread its address.
+    async fn reaches_cluster(&self, source: IpAddr, interfaces: &NetworkInterfaces) -> bool {
+        let (mut targets, seeds) = (self.other_servers(), &self.config.join.retry_join);
+        let is_renumbered = self.config.server && self.is_on_same_interface(source, interfaces);
+        let is_alone = self.is_only_voter() || (targets.is_empty() && seeds.is_empty());
+        if is_renumbered || is_alone {
+            targets.extend(self.some_client_agents());
+        }
+        if is_alone && (is_renumbered || targets.is_empty()) {
             return true;
         }
         let connect_to_any = async |targets: Vec<SocketAddr>| {
@@ -268,7 +300,7 @@ impl AddressMonitor {
         let connecting = async {
             tokio::select! {
                 biased;
-                true = connect_to_any(servers) => true,
+                true = connect_to_any(targets) => true,
                 true = through_seeds => true,
                 else => false,
             }
@@ -282,25 +314,32 @@ impl AddressMonitor {
         let notice = report::describe_move(left, address, self.config.server);
         if let Some(position) = self.earlier.iter().position(|it| *it == address) {
             self.earlier.truncate(position);
+            self.temporary = Some(TemporaryAddress { ip: left, is_lost: false });
             tracing::warn!("this agent moves from {left} back to its earlier address {address}");
         } else {
             self.earlier.truncate(EARLIER_ADDRESSES_MAX - 1);
             self.earlier.push(left);
+            self.temporary = None;
             tracing::warn!("{notice}");
         }
         self.announce_address().await;
-        let node = node_attributes(&self.config, &self.identity);
-        let notice = self
-            .earlier
-            .first()
-            .map(|first| report::describe_move(*first, address, self.config.server));
-        let request =
-            MainLoopRequest::Move(Box::new(AddressMove { address, node, interfaces, notice }));
-        // The main loop is gone only during a shutdown.
-        drop(self.requests.send(request).await);
-        if let Some(data_dir) = self.config.data_dir.clone() {
+        // After a move to another interface, the next start still prefers the original address.
+        let is_preferred =
+            self.temporary.is_some() || self.is_on_same_interface(address, &interfaces);
+        self.update_registrations(interfaces).await;
+        if let Some(data_dir) = self.config.data_dir.clone().filter(|_| is_preferred) {
             drop(spawn_blocking(move || choice::store_preference(&data_dir, address)).await);
         }
+    }
+
+    async fn update_registrations(&self, interfaces: NetworkInterfaces) {
+        let (address, node) =
+            (self.identity.advertised, node_attributes(&self.config, &self.identity));
+        let first = self.earlier.first();
+        let notice = first.map(|it| report::describe_move(*it, address, self.config.server));
+        let moved = Box::new(AddressMove { address, node, interfaces, notice });
+        // The main loop is gone only during a shutdown.
+        drop(self.requests.send(MainLoopRequest::Move(moved)).await);
     }
 
     async fn announce_address(&self) {
@@ -328,11 +367,28 @@ impl AddressMonitor {
         members.map(Member::gossip_address).chain(peers).collect()
     }
 
+    /// Includes failed members, because this agent has not received their datagrams.
+    fn some_client_agents(&self) -> Vec<SocketAddr> {
+        let members = self.lan_pool.members();
+        let clients = [MemberStatus::Alive, MemberStatus::Failed].into_iter().flat_map(|status| {
+            members.iter().skip(1).filter(move |it| !it.is_server() && it.status == status)
+        });
+        clients.take(CONTACTED_CLIENTS_MAX).map(Member::gossip_address).collect()
+    }
+
+    fn is_on_same_interface(&self, ip: IpAddr, interfaces: &NetworkInterfaces) -> bool {
+        self.interface.as_deref().is_none_or(|own| interface_of(interfaces, ip) == Some(own))
+    }
+
     fn is_only_voter(&self) -> bool {
         let peers = self.catalog.proposer.cluster_status().peers;
         let voters = peers.iter().filter(|it| it.is_voter).map(|it| it.id);
         self.catalog.backend.raft().is_some_and(|raft| voters.eq([raft.id()]))
     }
+}
+
+fn interface_of(interfaces: &NetworkInterfaces, ip: IpAddr) -> Option<&str> {
+    interfaces.active_addresses().find_map(|(name, own)| (own == ip).then_some(name))
 }
 
 /// A DHCP client or a network manager may remove an address and add it again.
@@ -345,3 +401,5 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 const EARLIER_ADDRESSES_MAX: usize = 8;
+
+const CONTACTED_CLIENTS_MAX: usize = 8;

@@ -12,7 +12,7 @@ pub(super) enum Obstacle {
     Literal,
     Disabled,
     NoReplacement,
-    /// No server responds to this replacement.
+    /// The other agents do not respond to this replacement.
     Unreachable(IpAddr),
     /// The sockets cannot move, for this reason.
     Unbound(String),
@@ -25,7 +25,7 @@ impl Obstacle {
             Self::Literal => "the configuration names that address".to_owned(),
             Self::Disabled => "`follow_address_changes` is off".to_owned(),
             Self::NoReplacement => "the agent finds no single usable replacement".to_owned(),
-            Self::Unreachable(other) => format!("no server is reachable from {other}"),
+            Self::Unreachable(other) => format!("the cluster is not reachable from {other}"),
             Self::Unbound(error) => format!("the agent {error}"),
         };
         let new = if is_only_voter { AgentProblem::critical } else { AgentProblem::warning };
@@ -35,7 +35,9 @@ impl Obstacle {
 
 /// Describes the problem of a member whose own report cannot be fetched, because of that problem.
 pub(crate) fn describe_lost_member(member: &Member) -> AgentProblem {
-    AgentProblem::warning(AgentProblem::LOST_ADDRESS, &describe_loss(member.address), REMEDY)
+    let cause =
+        format!("{} (its log says why the agent has not moved)", describe_loss(member.address));
+    AgentProblem::warning(AgentProblem::LOST_ADDRESS, &cause, REMEDY)
 }
 
 pub(super) fn describe_move(lost: IpAddr, current: IpAddr, is_server: bool) -> String {

@@ -79,7 +79,7 @@ async fn agent_does_not_move_after_a_short_loss_or_without_reaching_a_server() {
     register_and_renumber(&agent).await;
     wait(20).await;
     assert_eq!(agent.agent.members()[0].address, old);
-    assert!(problems(&agent).iter().any(|it| it.cause.contains("no server is reachable")));
+    assert!(problems(&agent).iter().any(|it| it.cause.contains("is not reachable")));
     cluster.servers.net.heal();
     wait(8).await;
     assert_eq!(addresses(&cluster, &agent).await, [renumbered(old)]);
