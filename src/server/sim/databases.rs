@@ -67,6 +67,8 @@ struct DatabaseHistory {
     replaced: BTreeSet<u16>,
     /// The priorities that are being deployed. A sample can miss their maintenance.
     draining: BTreeSet<u16>,
+    /// The priorities whose deployment has ended since the last sample.
+    just_drained: BTreeSet<u16>,
     violations: BTreeSet<String>,
 }
 
@@ -158,7 +160,8 @@ impl Database {
                     let port = PORT + 1 + u16::from(round);
                     let change = self.move_to_new_port(host, &id, priority, port, &mut rng);
                     deploy(&agent, &id, choice == 2, change).await;
-                    lock(&self.history).draining.remove(&priority.into());
+                    let history = &mut *lock(&self.history);
+                    history.just_drained.extend(history.draining.take(&priority.into()));
                 }
                 3 => {
                     agent.put(&format!("/v1/agent/service/deregister/{id}"), &Value::Null).await;
@@ -287,7 +290,8 @@ impl DatabaseHistory {
                 })
             })
         };
-        let before = self.serving.replace(best).filter(|it| !self.draining.contains(it));
+        let drained = &std::mem::take(&mut self.just_drained) | &self.draining;
+        let before = self.serving.replace(best).filter(|it| !drained.contains(it));
         if before.is_some_and(|before| before < best && is_down(&before)) {
             self.replaced.extend((1..best).filter(is_down));
         }

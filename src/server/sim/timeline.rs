@@ -1,7 +1,9 @@
 //! Checks that the servers' merged history of services ends in the state of the catalog.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::report::timeline::TimelineReport;
 use tokio::time::sleep;
@@ -28,9 +30,11 @@ async fn compare_with_catalog(servers: &SimServers) -> Option<String> {
         let expected = (healthy.count(), entry.instances.len());
         let history = report.services.iter().find(|it| it.service == entry.name.as_str());
         let last = history.and_then(|it| it.periods.last());
-        // A service's availability begins only with its first result.
+        // A service's availability begins only with its first result. The end of maintenance
+        // makes a check wait for one again.
+        let lacks_result = |it: &Arc<Check>| !it.has_passed() || it.has_result == Some(false);
         let is_starting = history.is_some_and(|it| it.periods.len() == 1)
-            && entry.instances.values().all(|it| it.checks().any(|check| !check.has_passed()));
+            && entry.instances.values().all(|it| it.checks().any(lacks_result));
         let counts = last.map(|it| (it.counts.in_dns as usize, it.counts.instances as usize));
         (counts != Some(expected) && !is_starting)
             .then(|| format!("the history of {} ends with {last:?}, not {expected:?}", entry.name))
