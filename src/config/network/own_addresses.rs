@@ -30,6 +30,12 @@ enum AddressField {
 }
 
 impl Config {
+    /// Returns the address of the sockets for other datacenters.
+    #[must_use]
+    pub fn wan_bind_address(&self) -> IpAddr {
+        self.bind_addr_wan.unwrap_or(self.bind_addr)
+    }
+
     /// Returns whether the advertised address is written in the configuration.
     #[must_use]
     pub fn has_literal_address(&self) -> bool {

@@ -290,9 +290,8 @@ impl AddressMonitor {
             return true;
         }
         let connect_to_any = async |targets: Vec<SocketAddr>| {
-            // The host still reaches its own address on an interface that is down.
-            let is_own = |ip| ip == self.identity.advertised || interfaces.has(ip);
-            let remote = targets.into_iter().filter(|to| !is_own(to.ip()));
+            // The host still reaches its own addresses on an interface that is down.
+            let remote = targets.into_iter().filter(|to| !interfaces.is_assigned(to.ip()));
             let network = &self.catalog.dialer.network;
             let attempts = remote.map(|to| network.connect(to, connect_from(source, to)));
             attempts.collect::<FuturesUnordered<_>>().any(|it| ready(it.is_ok())).await

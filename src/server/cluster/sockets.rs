@@ -52,8 +52,7 @@ impl SocketRebinder {
     ) -> Result<(), ServerError> {
         BoundPort::rebind(&mut self.rpc, config.bind_addr, None, RPC_PURPOSE).await?;
         BoundPort::rebind(&mut self.lan, config.bind_addr, Some(lan_pool), LAN_PURPOSE).await?;
-        let wan_address = config.bind_addr_wan.unwrap_or(config.bind_addr);
-        BoundPort::rebind(&mut self.wan, wan_address, wan_pool, WAN_PURPOSE).await
+        BoundPort::rebind(&mut self.wan, config.wan_bind_address(), wan_pool, WAN_PURPOSE).await
     }
 }
 
@@ -111,12 +110,11 @@ impl ClusterSockets {
         };
         let lan =
             bind_pool(config.bind_addr, config.ports.serf_lan, LAN_PURPOSE, &mut rebinder.lan)?;
-        let wan_address = config.bind_addr_wan.unwrap_or(config.bind_addr);
         let wan_port = config.ports.serf_wan.filter(|_| config.server);
         // Failing to bind the WAN gossip port is not fatal. A second server on the same host can
         // then still run, but cannot reach other datacenters.
         let (wan, wan_error) =
-            match bind_pool(wan_address, wan_port, WAN_PURPOSE, &mut rebinder.wan) {
+            match bind_pool(config.wan_bind_address(), wan_port, WAN_PURPOSE, &mut rebinder.wan) {
                 Ok(sockets) => (sockets, None),
                 Err(error) => (None, Some(error)),
             };

@@ -77,6 +77,12 @@ impl NetworkInterfaces {
         self.active_addresses().any(|(_, own)| own == ip)
     }
 
+    /// Unlike [`Self::has`], this includes the interfaces that are down.
+    #[must_use]
+    pub fn is_assigned(&self, ip: IpAddr) -> bool {
+        self.addresses.iter().any(|address| address.net.addr() == ip)
+    }
+
     #[must_use]
     pub fn without(&self, ip: IpAddr) -> Self {
         let mut rest = self.clone();
