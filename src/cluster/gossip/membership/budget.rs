@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | a further probe fails in succession | halves | slow down after the sixth |
 //! | a late ack follows three failures, which shows congestion | drops to the minimum | slow down |
+//! | a late ack follows fewer failures | halves, which shows congestion at a quarter of the maximum | unchanged |
 //! | a probe succeeds in time | doubles, or grows by a quarter after congestion | return to normal |
 //!
 //! Regular probes and all replies are always sent, if necessary without their piggybacked updates.
@@ -95,6 +96,11 @@ impl TrafficBudget {
         if CONGESTION_FAILURES_MIN <= self.failed_probes {
             self.is_congested = true;
             self.set_rate(GOSSIP_BYTES_PER_SECOND_MIN, now);
+        } else if 0 < self.failed_probes {
+            // Behind a short queue, some probes still succeed. With a single distant member, the
+            // next probe would have succeeded before this ack.
+            self.set_rate(self.rate / 2, now);
+            self.is_congested |= self.rate <= GOSSIP_BYTES_PER_SECOND_MAX / 4;
         }
         false
     }
@@ -151,6 +157,7 @@ mod tests {
         // A probe succeeds (`+`), fails (`-`), or fails while an earlier one gets its ack (`L`).
         for (probes, rate, slowdown) in [
             ("+-+L+LL+", 48_000, 1),
+            ("LLL+", 7_500, 1),
             ("----", 12_000, 1),
             ("-------", 3_000, 4),
             ("-------++++", 48_000, 1),
