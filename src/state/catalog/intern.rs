@@ -7,16 +7,20 @@ use lictor_base::model::service::Service;
 use crate::catalog::state::Catalog;
 
 impl Catalog {
-    /// Makes `service` share its name, tags and metadata with existing instances of the same service.
-    /// Only identical strings are shared, so letter case is preserved.
+    /// Makes `service` share its name, tags and metadata with an existing instance of the same
+    /// service, or else of the preceding one. Only identical strings are shared, so letter case is
+    /// preserved.
     pub(in crate::catalog) fn intern_service_strings(&self, service: &mut Service) {
-        let Some(service_entry) = self.services.get(&service.name) else { return };
+        let preceding = || self.services.get_prev(&service.name).map(|(_, entry)| entry);
+        let Some(service_entry) = self.services.get(&service.name).or_else(preceding) else {
+            return;
+        };
         if service_entry.name.as_str() == service.name.as_str() {
             service.name = service_entry.name.clone();
         }
         // Look for equal tag strings in just one existing instance. That is cheap and usually
         // enough, since the instances of a service tend to have the same tags.
-        let Some(other) = service_entry.instances.values().next() else { return };
+        let Some((_, other)) = service_entry.instances.get_min() else { return };
         if service.locality == other.service.locality {
             service.locality.clone_from(&other.service.locality);
         }

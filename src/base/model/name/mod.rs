@@ -48,19 +48,24 @@ impl std::error::Error for NameError {}
 /// The representation shared by all name types: the original string for display and the folded one
 /// for comparison.
 #[derive(Clone)]
-struct FoldedName {
-    /// The lowercase form.
+enum FoldedName {
+    Lowercase(SmolStr),
+    /// The pointer fits beside the tag of a `SmolStr`, so a name is no larger than that.
+    MixedCase(Arc<MixedCaseName>),
+}
+
+struct MixedCaseName {
+    original: SmolStr,
     folded: SmolStr,
-    /// `None` if it equals `folded`.
-    original: Option<Arc<SmolStr>>,
 }
 
 impl FoldedName {
     fn new(text: &str) -> Self {
         if text.chars().any(char::is_uppercase) {
-            Self { folded: text.to_lowercase().into(), original: Some(Arc::new(text.into())) }
+            let folded = text.to_lowercase().into();
+            Self::MixedCase(Arc::new(MixedCaseName { original: text.into(), folded }))
         } else {
-            Self { folded: text.into(), original: None }
+            Self::Lowercase(text.into())
         }
     }
 }
@@ -110,14 +115,20 @@ macro_rules! names {
             #[must_use]
             #[inline]
             pub fn as_str(&self) -> &str {
-                self.0.original.as_deref().unwrap_or(&self.0.folded)
+                match &self.0 {
+                    FoldedName::Lowercase(text) => text,
+                    FoldedName::MixedCase(name) => &name.original,
+                }
             }
 
             /// Returns the lowercase form used for comparisons.
             #[must_use]
             #[inline]
             pub fn folded(&self) -> &str {
-                &self.0.folded
+                match &self.0 {
+                    FoldedName::Lowercase(text) => text,
+                    FoldedName::MixedCase(name) => &name.folded,
+                }
             }
         }
 

@@ -110,7 +110,6 @@ impl ExcerptChange {
 }
 
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "only one write exists at a time")]
 pub(super) enum CacheWrite {
     Snapshot(CacheSnapshot),
     Append(CacheLogEntry),
