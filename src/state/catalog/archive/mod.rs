@@ -24,6 +24,8 @@ mod decode;
 
 mod records;
 
+mod checksum;
+
 mod trailer;
 
 mod stats;

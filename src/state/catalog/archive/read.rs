@@ -2,14 +2,14 @@
 
 use std::io::{self, BufReader, Read};
 
-use data_encoding::HEXLOWER;
 use flate2::bufread::GzDecoder;
 use lictor_base::model::limits::{
-    SNAPSHOT_META_BYTES_MAX, SNAPSHOT_PADDING_BYTES_MAX, SNAPSHOT_STATE_BYTES_MAX,
+    SNAPSHOT_CHUNK_BYTES, SNAPSHOT_META_BYTES_MAX, SNAPSHOT_PADDING_BYTES_MAX,
+    SNAPSHOT_STATE_BYTES_MAX,
 };
 use lictor_base::model::number::Revision;
-use sha2::{Digest, Sha256};
 
+use crate::catalog::archive::checksum::HashingReader;
 use crate::catalog::archive::records::{self, AclRuleParser, ArchiveProvenance};
 use crate::catalog::archive::trailer::TrailerReader;
 use crate::catalog::archive::{ArchiveMeta, META_FILE, STATE_FILE, SUMS_FILE};
@@ -170,10 +170,10 @@ fn read_text_file(entry: &mut impl Read, name: &str) -> Result<Vec<u8>, ArchiveE
 }
 
 fn read_state_file(entry: &mut impl Read, rule_parser: AclRuleParser) -> io::Result<StateFile> {
-    let mut hashing = HashingReader { source: entry, hash: Sha256::new(), count: 0, error: None };
+    let mut hashing = HashingReader::new(entry);
     let mut head = Vec::new();
     hashing.by_ref().take(backup::MAGIC.len() as u64).read_to_end(&mut head)?;
-    let mut reader = BufReader::new(head.chain(&mut hashing));
+    let mut reader = BufReader::with_capacity(SNAPSHOT_CHUNK_BYTES, head.chain(&mut hashing));
     let content = if head == backup::MAGIC {
         let catalog = backup::read(reader).map_err(|error| error.to_string());
         catalog.map(|catalog| (catalog, ArchiveProvenance::default()))
@@ -185,12 +185,8 @@ fn read_state_file(entry: &mut impl Read, rule_parser: AclRuleParser) -> io::Res
     if let Some(error) = hashing.error.take() {
         return Err(io::Error::other(error));
     }
-    io::copy(&mut hashing, &mut io::sink())?;
-    Ok(StateFile {
-        content,
-        size: hashing.count,
-        checksum: HEXLOWER.encode(&hashing.hash.finalize()),
-    })
+    let (size, checksum) = hashing.finish()?;
+    Ok(StateFile { content, size, checksum })
 }
 
 fn too_large_error(name: &str, bytes_max: u64) -> ArchiveError {
@@ -206,9 +202,8 @@ impl SnapshotFiles {
             self.state.ok_or_else(|| missing(STATE_FILE))?;
         let sums = self.sums.ok_or_else(|| missing(SUMS_FILE))?;
         let sums = String::from_utf8_lossy(&sums);
-        for (name, sum) in
-            [(META_FILE, HEXLOWER.encode(&Sha256::digest(&meta_json))), (STATE_FILE, state_sum)]
-        {
+        let (_, meta_sum) = HashingReader::new(&*meta_json).finish().map_err(ArchiveError::Io)?;
+        for (name, sum) in [(META_FILE, meta_sum), (STATE_FILE, state_sum)] {
             if !sums.lines().any(|line| line == format!("{sum}  {name}")) {
                 return Err(ArchiveError::Hash(name));
             }
@@ -227,26 +222,6 @@ impl SnapshotFiles {
             None => Ok(Archive { meta, catalog, provenance }),
             Some(violation) => Err(ArchiveError::State(violation.clone())),
         }
-    }
-}
-
-/// A reader that counts and hashes the bytes read through it.
-struct HashingReader<R> {
-    source: R,
-    /// The last error returned by `source`, if any.
-    error: Option<String>,
-    hash: Sha256,
-    count: u64,
-}
-
-impl<R: Read> Read for HashingReader<R> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let count =
-            self.source.read(out).inspect_err(|error| self.error = Some(error.to_string()))?;
-        let read = out.get(..count).unwrap_or_default();
-        self.hash.update(read);
-        self.count += u64::try_from(count).unwrap_or(u64::MAX);
-        Ok(count)
     }
 }
 

@@ -2,14 +2,13 @@
 
 use std::io::{self, Read, Write};
 
-use data_encoding::HEXLOWER;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use lictor_base::model::limits::SNAPSHOT_CHUNK_BYTES;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::time::Now;
-use sha2::{Digest, Sha256};
 
+use crate::catalog::archive::checksum::HashingReader;
 use crate::catalog::archive::trailer::TrailerWriter;
 use crate::catalog::archive::{ArchiveMeta, META_FILE, STATE_FILE, SUMS_FILE, records};
 use crate::catalog::state::Catalog;
@@ -43,9 +42,9 @@ pub fn write_with_state_file<R: Read>(
     now: Now,
     sink: impl Write,
 ) -> io::Result<()> {
-    let (size, state_sum) = size_and_sha256(open_state()?)?;
+    let (size, state_sum) = HashingReader::new(open_state()?).finish()?;
     let meta_json = serde_json::to_vec(&ArchiveMeta { size, ..meta })?;
-    let (meta_size, meta_sum) = size_and_sha256(&*meta_json)?;
+    let (meta_size, meta_sum) = HashingReader::new(&*meta_json).finish()?;
     let sums = format!("{meta_sum}  {META_FILE}\n{state_sum}  {STATE_FILE}\n");
 
     let gzip = GzEncoder::new(TrailerWriter::new(sink), Compression::fast());
@@ -61,10 +60,4 @@ pub fn write_with_state_file<R: Read>(
     append(STATE_FILE, size, &mut open_state()?)?;
     append(SUMS_FILE, u64::try_from(sums.len()).unwrap_or(u64::MAX), &mut sums.as_bytes())?;
     tar.into_inner()?.into_inner()?.finish()?.finish()
-}
-
-fn size_and_sha256(mut source: impl Read) -> io::Result<(u64, String)> {
-    let mut hash = Sha256::new();
-    let size = io::copy(&mut source, &mut hash)?;
-    Ok((size, HEXLOWER.encode(&hash.finalize())))
 }

@@ -8,8 +8,8 @@ use lictor_base::model::time::Now;
 use rmpv::Value;
 use serde_json::Value as Json;
 
-use crate::catalog::archive::records::load::{read_header, read_record};
 use crate::catalog::archive::records::packed::{ConsulCodec as _, is_go_zero_time};
+use crate::catalog::archive::records::parse::{read_header, read_record};
 use crate::catalog::archive::records::record_type;
 
 /// Calls `emit` with the type name and the content of each record, including those that lictor does

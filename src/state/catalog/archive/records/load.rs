@@ -1,12 +1,12 @@
 //! Builds a catalog from snapshot records and reports the skipped records and fields.
 
-use std::io::{self, BufRead, Read as _};
+use std::io::BufRead;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use lictor_base::model::check::Check;
 use lictor_base::model::cluster::coordinate::Coordinate;
-use lictor_base::model::limits::{COORDINATE_SEGMENTS_MAX, SNAPSHOT_RECORD_BYTES_MAX};
+use lictor_base::model::limits::COORDINATE_SEGMENTS_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
@@ -17,6 +17,7 @@ use crate::acl::AclRule;
 use crate::acl::auth_method::{BindingKind, BindingRule};
 use crate::acl::stored::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET, AclPolicy, AclToken};
 use crate::catalog::archive::records::packed::{ConsulCodec, field, is_go_zero, map, map_entry};
+use crate::catalog::archive::records::parse::{for_each_record_in_background, read_header};
 use crate::catalog::archive::records::provenance::{
     REASON_ENTERPRISE, REASON_NO_PEERING, REASON_OLD_SERVERS,
 };
@@ -50,60 +51,11 @@ pub(in crate::catalog::archive) fn load(
     };
     let mut loader = RecordLoader { catalog: Catalog::default(), provenance, rule_parser: rules };
     loader.catalog.tables.applied = last_index;
-    for number in 1_u64.. {
-        let Some((kind, record)) = read_record(source, number)? else { break };
-        loader.load_record(kind, &record).map_err(|error| format!("record {number}: {error}"))?;
-    }
+    for_each_record_in_background(source, |kind, record| loader.load_record(kind, record))?;
     dangling::drop_dangling_sessions(&mut loader.catalog, &mut loader.provenance);
     super::query_guard::remove_guards(&mut loader.catalog);
     dangling::drop_dangling_acl_links(&mut loader.catalog, &mut loader.provenance);
     Ok((loader.catalog, loader.provenance))
-}
-
-/// Returns the last index in the header of a `state.bin`.
-///
-/// # Errors
-/// Returns a user-facing message if the file has no valid header.
-pub fn read_last_index(source: &mut dyn BufRead) -> Result<u64, String> {
-    read_header(source).map(|(_, last_index)| last_index.0)
-}
-
-/// Returns the header of `state.bin`, and the last index in it.
-pub(super) fn read_header(source: &mut dyn BufRead) -> Result<(Value, Revision), String> {
-    let header = read_msgpack_value(source).unwrap_or(Value::Nil);
-    let last_index = map_entry(&header, "LastIndex").as_u64().map(Revision);
-    let last_index =
-        last_index.ok_or("neither Consul nor lictor wrote it; save the snapshot again")?;
-    Ok((header, last_index))
-}
-
-/// Returns the type and value of the next record, or `None` at the end of the file. `number`
-/// identifies the record in errors.
-pub(super) fn read_record(
-    source: &mut dyn BufRead,
-    number: u64,
-) -> Result<Option<(u8, Value)>, String> {
-    let Some(kind) = (&mut *source).bytes().next() else { return Ok(None) };
-    let kind = kind.map_err(|error| error.to_string())?;
-    let record = read_msgpack_value(source).map_err(|error| {
-        format!("record {number} cannot be read as MessagePack ({error}); save the snapshot again")
-    })?;
-    Ok(Some((kind, record)))
-}
-
-fn read_msgpack_value(source: &mut dyn BufRead) -> io::Result<Value> {
-    // The byte 0xc1 is invalid in MessagePack, but `rmpv` would decode it as nil instead of
-    // failing.
-    if source.fill_buf()?.first() == Some(&MSGPACK_RESERVED_BYTE) {
-        return Err(io::Error::other("invalid first byte"));
-    }
-    let mut limited = source.take(SNAPSHOT_RECORD_BYTES_MAX);
-    rmpv::decode::read_value_with_max_depth(&mut limited, DEPTH_MAX).map_err(|error| match limited
-        .limit()
-    {
-        0 => io::Error::other(format!("it is larger than {SNAPSHOT_RECORD_BYTES_MAX} bytes")),
-        _ => error.into(),
-    })
 }
 
 struct RecordLoader {
@@ -391,12 +343,5 @@ fn find_peer_partition_or_namespace(map: &Value) -> Option<(&'static str, &str)>
     let tenant = tenants.find(|name| *name != "default").map(|name| (REASON_ENTERPRISE, name));
     non_empty("PeerName").map(|peer| (REASON_NO_PEERING, peer)).or(tenant)
 }
-
-/// The only byte that cannot start a MessagePack value.
-const MSGPACK_RESERVED_BYTE: u8 = 0xc1;
-
-/// Recursion limit for the `rmpv` decoder. Embedded JSON can be nested 128 levels deep, and `rmpv`
-/// counts each level twice.
-const DEPTH_MAX: usize = 300;
 
 const NAME_CHARS_MAX: usize = 60;

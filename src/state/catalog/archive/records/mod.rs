@@ -24,6 +24,8 @@ mod consul_compat;
 
 mod save;
 
+mod parse;
+
 mod load;
 
 mod dangling;
@@ -37,8 +39,9 @@ mod json;
 mod provenance;
 
 pub(super) use self::json::decode_records;
+pub use self::load::AclRuleParser;
 pub(super) use self::load::load;
-pub use self::load::{AclRuleParser, read_last_index};
+pub use self::parse::read_last_index;
 pub use self::provenance::{ArchiveProvenance, SkippedRecords};
 pub(super) use self::save::state_file_reader;
 
