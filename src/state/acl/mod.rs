@@ -234,7 +234,9 @@ impl Authorizer {
     /// service.
     #[must_use]
     pub fn can_read_instance(&self, node: &NodeName, service: &ServiceName) -> bool {
-        self.can_read_node(node) && self.can_read_service(service)
+        // Reading the names would miss the CPU's cache twice for each instance.
+        matches!(self.0, AuthorizerKind::AllowAll)
+            || (self.can_read_node(node) && self.can_read_service(service))
     }
 
     /// Checks permission to register and deregister a node and its node-level checks.

@@ -4,6 +4,8 @@
 //! first answer after a change costs the same for 2,000 instances as for 100,000. The instances are
 //! sampled at random, and resampled after `DNS_SAMPLE_AGE_MAX`.
 
+use std::hint::black_box;
+use std::mem::discriminant;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -81,6 +83,7 @@ impl AnswerContext<'_> {
         let selection = self.selection(service);
         let mut instances = instances_shuffled_if_many(service, rng);
         service.sort_by_priority(&mut instances);
+        prefetch_instances(&instances);
         let selected = instances.into_iter().filter(|it| self.is_selected(&selection, it));
         self.build_answer_from_instances(selected, self.selection_settings(service, &selection))
     }
@@ -414,6 +417,16 @@ pub(in crate::responder) fn instances_shuffled_if_many<'i>(
         rng.clone().fork().shuffle(&mut instances);
     }
     instances
+}
+
+/// Loads the fields that an answer reads into the CPU's cache. The instances are scattered in memory,
+/// and a loop without branches lets the CPU wait for all of them at once.
+fn prefetch_instances(instances: &[&Arc<Instance>]) {
+    for instance in instances.iter().take(INITIAL_CAPACITY_MAX) {
+        let Instance { node, service, node_checks, .. } = &***instance;
+        black_box((service.address.is_some(), service.tagged_addresses.len(), service.priority));
+        black_box((discriminant(&node.address), node.tagged_addresses.len(), node_checks.len()));
+    }
 }
 
 /// Returns the number of records to preallocate.
