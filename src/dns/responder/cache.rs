@@ -22,6 +22,8 @@ use lictor_base::model::report::consumers::LookupName;
 use lictor_base::model::time::Now;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;
+use lictor_state::catalog::change_stamps::ViewNumber;
+use lictor_state::catalog::state::ServiceEntry;
 use quick_cache::unsync::{Cache as QuickCache, DefaultLifecycle};
 use quick_cache::{Equivalent, Weighter};
 use smallvec::SmallVec;
@@ -29,7 +31,7 @@ use smallvec::SmallVec;
 use crate::responder::QueryContext;
 use crate::responder::answer::Answer;
 use crate::responder::config::ResponderConfig;
-use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
+use crate::responder::denials::{DenialKey, SharedDenials};
 use crate::responder::resolve::{DnsClient, LookupOutcome};
 use crate::responder::upstream::UpstreamAnswer;
 use crate::responder::wire::encoded_answer::EncodedAnswer;
@@ -44,14 +46,7 @@ pub(super) struct AnswerCache {
     inputs: Option<(Arc<ResponderConfig>, Weak<ZoneSet>, Authorizer)>,
     /// A change of the view's overlay also clears the cache, because it advances no revision.
     overlay_id: u64,
-    /// Encoded NXDOMAIN answers, each shared by many query names so that a flood of random names
-    /// does not grow the cache. Such answers differ only in their compression pointers into the
-    /// query name, so they are indexed by those offsets: first `DenialKey::domain_at`, then
-    /// `DenialKey::soa_owner_at`.
-    denials: Vec<SmallVec<[(usize, EncodedAnswer); 1]>>,
-    /// The catalog revision at which the cached NXDOMAIN answers were built. Any other revision
-    /// invalidates them, because their SOA record contains the catalog's serial.
-    denials_revision: Revision,
+    pub(super) denials: SharedDenials,
     share: BudgetShare,
     last_sweep: Sweep,
 }
@@ -90,14 +85,6 @@ struct Sweep {
     pause_ms: u64,
 }
 
-/// The cache key of an NXDOMAIN answer: the byte offsets of the domain and of the SOA owner within
-/// the query name. The compression pointers in the SOA record depend on them.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct DenialKey {
-    pub(super) domain_at: usize,
-    pub(super) soa_owner_at: usize,
-}
-
 /// The catalog data that a cached answer depends on, with its revision.
 #[derive(Clone, Debug)]
 pub(super) enum CacheDependency {
@@ -116,22 +103,36 @@ pub(super) enum CacheDependency {
 /// The flags RD, DO and CD.
 type RecursionFlags = [bool; 3];
 
+pub(super) enum CachedAnswer {
+    Encoded(EncodedAnswer),
+    /// The SOA record changes with the whole catalog, so it is in [`SharedDenials`].
+    NoData(DenialKey),
+}
+
 struct AnswerCacheEntry {
-    encoded: EncodedAnswer,
+    answer: CachedAnswer,
     /// The service or prepared query whose consumers ask this question.
     name: Option<LookupName>,
     dependency: CacheDependency,
-    /// The latest catalog revision for which the entry is known to be valid.
-    validated_at: Cell<Revision>,
+    /// The latest view for which the entry is known to be valid.
+    validated_at: Cell<(Revision, ViewNumber)>,
     created_at: Now,
 }
 
 impl AnswerCacheEntry {
+    /// Returns whether the entry is known to be valid without a search of the catalog.
+    fn is_untouched_in(&self, view: &View) -> bool {
+        let (revision, number) = self.validated_at.get();
+        revision == view.revision()
+            || matches!(&self.dependency, CacheDependency::Service(name, _)
+                if view.stamps.is_unchanged_since(name, number))
+    }
+
     /// Returns whether the entry needs new TTLs, or a new subset of a large service's instances.
     fn is_expired(&self, now: Now) -> bool {
-        let age_max = match self.dependency {
-            CacheDependency::Recursor(_) => REUSE_TIME,
-            _ if self.encoded.is_sampled => DNS_SAMPLE_AGE_MAX,
+        let age_max = match (&self.dependency, &self.answer) {
+            (CacheDependency::Recursor(_), _) => REUSE_TIME,
+            (_, CachedAnswer::Encoded(encoded)) if encoded.is_sampled => DNS_SAMPLE_AGE_MAX,
             _ => return false,
         };
         now < self.created_at || age_max <= now.since(self.created_at)
@@ -147,8 +148,7 @@ impl AnswerCache {
             answers: QuickCache::with(INITIAL_ENTRIES, weight, EntryWeighter, hasher, lifecycle),
             inputs: None,
             overlay_id: 0,
-            denials: Vec::new(),
-            denials_revision: Revision(0),
+            denials: SharedDenials::default(),
             share: BudgetShare { total_bytes: &TOTAL_BYTES, own_bytes: 0 },
             last_sweep: Sweep::default(),
         }
@@ -164,8 +164,7 @@ impl AnswerCache {
         let revision = view.revision();
         self.answers.retain(|_, cached| {
             !cached.is_expired(now)
-                && (cached.validated_at.get() == revision
-                    || cached.dependency.has_same_revision(view))
+                && (cached.is_untouched_in(view) || cached.dependency.has_same_revision(view))
         });
         self.share.update(self.answers.weight());
         let pause_ms = SWEEP_PAUSE_MS_MIN.max(self.answers.len() as u64 / ENTRIES_PER_PAUSE_MS);
@@ -188,7 +187,7 @@ impl AnswerCache {
             self.overlay_id = view.overlay_id();
             self.answers.clear();
             self.share.update(0);
-            self.denials.clear();
+            self.denials = SharedDenials::default();
             let (config, zones) = (Arc::clone(context.config), Arc::downgrade(context.zones));
             self.inputs = Some((config, zones, context.acl.clone()));
         }
@@ -209,50 +208,23 @@ impl AnswerCache {
         {
             return None;
         }
-        let revision = view.revision();
-        if cached.validated_at.get() != revision {
+        if !cached.is_untouched_in(view) {
             if !cached.dependency.is_valid_in(view) {
                 return None;
             }
-            cached.validated_at.set(revision);
+            cached.validated_at.set((view.revision(), view.stamps.view_number()));
         }
-        Some((&cached.encoded, cached.name.as_ref()))
-    }
-
-    /// Returns the cached NXDOMAIN answer for `key`, with `reason` as its extended error.
-    pub(super) fn get_nxdomain(
-        &mut self,
-        key: DenialKey,
-        reason: NxDomainReason,
-        view: &View,
-    ) -> Option<&EncodedAnswer> {
-        if self.denials_revision != view.revision() {
-            self.denials.clear();
-            self.denials_revision = view.revision();
-        }
-        let answers = self.denials.get_mut(key.domain_at)?;
-        let (_, encoded) =
-            answers.iter_mut().find(|(owner_at, _)| *owner_at == key.soa_owner_at)?;
-        encoded.ede = Some(ExtendedErrorKind::NxDomain(reason));
-        Some(encoded)
-    }
-
-    /// Caches an encoded NXDOMAIN answer. It is reused for every query name that has its domain and
-    /// SOA owner at the byte offsets in `key`.
-    pub(super) fn insert_nxdomain(&mut self, key: DenialKey, encoded: EncodedAnswer) {
-        if self.denials.len() <= key.domain_at {
-            self.denials.resize_with(key.domain_at + 1, SmallVec::new);
-        }
-        if let Some(answers) = self.denials.get_mut(key.domain_at) {
-            answers.truncate(DENIALS_PER_OFFSET_MAX - 1);
-            answers.push((key.soa_owner_at, encoded));
-        }
+        let encoded = match &cached.answer {
+            CachedAnswer::Encoded(encoded) => encoded,
+            CachedAnswer::NoData(key) => self.denials.get(*key, view)?,
+        };
+        Some((encoded, cached.name.as_ref()))
     }
 
     pub(super) fn insert(
         &mut self,
         question: &QuestionSection<'_>,
-        (encoded, name): (EncodedAnswer, Option<LookupName>),
+        (answer, name): (CachedAnswer, Option<LookupName>),
         dependency: CacheDependency,
         context: &QueryContext<'_>,
     ) {
@@ -260,13 +232,13 @@ impl AnswerCache {
             name: SmallVec::from_slice(question.name.folded()),
             qtype: question.qtype.into(),
         };
-        let validated_at = Cell::new(context.view.revision());
+        let validated_at = Cell::new((context.view.revision(), context.view.stamps.view_number()));
         if matches!(dependency, CacheDependency::Recursor(_)) {
             self.last_sweep.revision = None;
         }
         self.answers.insert(
             key,
-            AnswerCacheEntry { encoded, name, dependency, validated_at, created_at: context.now },
+            AnswerCacheEntry { answer, name, dependency, validated_at, created_at: context.now },
         );
         let capacity = self.share.update(self.answers.weight());
         if capacity != self.answers.capacity() {
@@ -301,10 +273,7 @@ impl CacheDependency {
             outcome if !answer.authorities.is_empty() => {
                 outcome.is_found_in_catalog().then_some(full_view)
             }
-            LookupOutcome::Instances(service) => {
-                let revision = view.service_revision(service.name.folded());
-                Some(Self::Service(service.name.clone(), revision))
-            }
+            LookupOutcome::Instances(service) => Some(Self::for_service(service, view)),
             LookupOutcome::Node(node) => {
                 Some(Self::Node(node.name.clone(), view.node_revision(node.name.folded())))
             }
@@ -324,6 +293,10 @@ impl CacheDependency {
             | LookupOutcome::FromServer(_)
             | LookupOutcome::Pending(_) => None,
         }
+    }
+
+    pub(super) fn for_service(service: &ServiceEntry, view: &View) -> Self {
+        Self::Service(service.name.clone(), view.service_revision(service.name.folded()))
     }
 
     /// Returns `None` if the answer may expire within `REUSE_TIME`, or has addresses to rotate.
@@ -426,14 +399,13 @@ impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
     fn weight(&self, key: &CacheKey, cached: &AnswerCacheEntry) -> u64 {
         let bytes = size_of::<(CacheKey, AnswerCacheEntry)>()
             + key.name.len()
-            + cached.encoded.memory_bytes();
+            + match &cached.answer {
+                CachedAnswer::Encoded(encoded) => encoded.memory_bytes(),
+                CachedAnswer::NoData(_) => 0,
+            };
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }
 }
-
-/// Maximum number of cached NXDOMAIN answers for one byte offset of the domain in the query name.
-/// One answer is needed for each length of the SOA owner, such as `consul` or `service.consul`.
-const DENIALS_PER_OFFSET_MAX: usize = 8;
 
 /// Below the resolution of a TTL.
 const REUSE_TIME: Duration = Duration::from_millis(500);

@@ -76,6 +76,8 @@ mod shuffle;
 
 mod cache;
 
+mod denials;
+
 mod consumers;
 
 pub mod primary;
@@ -89,18 +91,19 @@ pub mod query;
 pub mod text;
 
 use self::answer::{Answer, AnswerContext};
-use self::cache::{AnswerCache, CacheDependency, DenialKey};
+use self::cache::{AnswerCache, CacheDependency, CachedAnswer};
 use self::chain::LookupObserver as _;
 pub use self::config::ResponderConfig;
 use self::consumers::ConsumerObserver;
+use self::denials::{DenialKey, DenialKind};
 pub use self::query::{BuildQueryError, QueryOptions, build_query};
-use self::reason::{ExtendedErrorKind, NxDomainReason};
+use self::reason::ExtendedErrorKind;
 use self::resolve::{DnsClient, LookupOutcome};
-use self::target::{MatchedZone, Target};
+use self::target::MatchedZone;
 use self::upstream::{PendingLookup, UpstreamResult, UpstreamSource};
 pub use self::wire::cookie::CookieSecret;
 use self::wire::message::{ResponseEnvelope, ScratchBuffers};
-use self::wire::question::{CLASS_CHAOS, QueryParseError, Question, QuestionSection};
+use self::wire::question::{CLASS_CHAOS, QueryParseError, Question};
 
 /// A query as received from a socket.
 #[derive(Clone, Copy, Debug)]
@@ -301,10 +304,11 @@ fn respond_with_lookup(
     let outcome =
         resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
     let answer_context = AnswerContext { question: section, target: &target, context };
-    let denial = nxdomain_cache_key(&target, &outcome, section, context);
-    if let (Some(cache), Some((key, reason))) = (cache.as_mut(), denial)
-        && let Some(encoded) = cache.get_nxdomain(key, reason, context.view)
+    if let LookupOutcome::NxDomain(reason) = outcome
+        && let Some(key) = DenialKey::new(DenialKind::NxDomain, &answer_context)
+        && let Some(encoded) = cache.as_mut().and_then(|it| it.denials.get(key, context.view))
     {
+        encoded.ede = Some(ExtendedErrorKind::NxDomain(reason));
         observer.on_lookup(&answer_context, &outcome);
         let is_truncated = wire::message::write_message(envelope, encoded, scratch, rng, out);
         return QueryDisposition::Reply(envelope.stats(encoded, is_truncated));
@@ -326,6 +330,22 @@ fn respond_with_lookup(
     };
     let is_truncated = wire::message::write_message(envelope, &encoded, scratch, rng, out);
     let stats = envelope.stats(&encoded, is_truncated);
+    let Some(cache) = cache else { return QueryDisposition::Reply(stats) };
+    let denial = match (&outcome, &*answer.authorities) {
+        (LookupOutcome::NxDomain(_), _) => Some(DenialKind::NxDomain),
+        (LookupOutcome::Instances(_), [soa]) if dependency.is_some() => {
+            Some(DenialKind::NoData(soa.record.ttl))
+        }
+        _ => None,
+    };
+    if let Some(key) = denial.and_then(|kind| DenialKey::new(kind, &answer_context)) {
+        cache.denials.insert(key, encoded, context.view);
+        if let LookupOutcome::Instances(service) = outcome {
+            let dependency = CacheDependency::for_service(service, context.view);
+            cache.insert(section, (CachedAnswer::NoData(key), observer.name), dependency, context);
+        }
+        return QueryDisposition::Reply(stats);
+    }
     let dependency = match (target.zone, &outcome) {
         (MatchedZone::Outside, LookupOutcome::FromRecursor(UpstreamResult::Answered(answer)))
             if is_compressed =>
@@ -334,44 +354,10 @@ fn respond_with_lookup(
         }
         _ => dependency,
     };
-    match (cache, dependency, denial) {
-        (Some(cache), Some(dependency), _) => {
-            cache.insert(section, (encoded, observer.name), dependency, context);
-        }
-        (Some(cache), None, Some((key, _))) => cache.insert_nxdomain(key, encoded),
-        (Some(_), None, None) | (None, _, _) => {}
+    if let Some(dependency) = dependency {
+        cache.insert(section, (CachedAnswer::Encoded(encoded), observer.name), dependency, context);
     }
     QueryDisposition::Reply(stats)
-}
-
-/// Returns the key under which an NXDOMAIN answer is cached for reuse by other nonexistent names,
-/// and the reason to report for this name. Returns `None` if the outcome is not NXDOMAIN or its
-/// encoding cannot be reused.
-fn nxdomain_cache_key(
-    target: &Target<'_>,
-    outcome: &LookupOutcome<'_>,
-    section: &QuestionSection<'_>,
-    context: &QueryContext<'_>,
-) -> Option<(DenialKey, NxDomainReason)> {
-    match (target.zone, outcome) {
-        (MatchedZone::Domain(domain), LookupOutcome::NxDomain(reason))
-            if std::ptr::eq(domain, context.config.main_domain())
-                && context.config.is_compression_enabled()
-                && !context.config.is_duplicate_cluster() =>
-        {
-            // Do not reuse the answer for names at or below `ns.DOMAIN` or `hostmaster.DOMAIN`. The
-            // SOA record contains those two names, and would be compressed to point at labels that
-            // other query names lack.
-            let below_domain = section.name.label_count().checked_sub(domain.label_count + 1)?;
-            if matches!(section.name.labels().nth(below_domain)?, b"ns" | b"hostmaster") {
-                return None;
-            }
-            let domain_at = section.name.suffix_offset(domain.label_count);
-            let soa_owner_at = section.name.suffix_offset(target.soa_labels);
-            Some((DenialKey { domain_at, soa_owner_at }, *reason))
-        }
-        _ => None,
-    }
 }
 
 /// Encodes and writes an answer, bypassing the cache.

@@ -18,6 +18,7 @@ use lictor_state::catalog::command::{
     Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
 use lictor_state::catalog::{Catalog, Command};
+use lictor_state::publish::view_channel;
 
 use super::query::EdnsOptions;
 use super::*;
@@ -167,6 +168,44 @@ fn cached_answers_follow_overlays_with_the_same_revision() {
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
     for view in [&view, &without_node(1), &without_node(2), &view] {
         respond_and_compare(&query_context(view, &config), &incoming, &mut worker, 1).unwrap();
+    }
+}
+
+#[test]
+fn cached_answers_follow_published_changes() {
+    let (mut catalog, (publisher, reader)) = (Catalog::default(), view_channel());
+    let (mut rng, config) =
+        (fastrand::Rng::with_seed(1), Arc::new(ResponderConfig::new(test_config())));
+    let (mut worker, names) = (DnsWorker::new(rng.fork()), ["web", "api", "cache"]);
+    for revision in 1..400 {
+        let (node, name) = (["n1", "n2"][rng.usize(..2)], names[rng.usize(..3)]);
+        let address = ["10.0.0.1", "10.0.0.2", "2001:db8::1"][rng.usize(..3)];
+        let node = NodeName::new(node).unwrap();
+        let command = if rng.u8(..8) == 0 {
+            Command::Deregister(Deregistration::of_node(node))
+        } else {
+            let (id, address) = (String::new(), Address::new(address).unwrap());
+            let (tagged_addresses, meta) = Default::default();
+            let info = NodeAttributes { id, address, tagged_addresses, meta, locality: None };
+            let service = Some(Service { port: rng.u16(1..), ..test_service(name) });
+            let node_info = (rng.u8(..4) == 0).then_some(info);
+            Command::Register(Box::new(Registration {
+                node,
+                node_info,
+                service,
+                checks: Vec::new(),
+            }))
+        };
+        let (_, changes) = apply(&mut catalog, Revision(revision), Now(0), &command);
+        publisher.publish_changes(View::new(catalog.clone()), &changes);
+        for qtype in ["A", "AAAA", "SRV"] {
+            let name = format!("{}.service.consul", names[rng.usize(..3)]);
+            let bytes = build_query(&name, qtype, &QueryOptions::default(), 7).unwrap();
+            let (transport, source) = (DnsTransport::Udp, client_address(5353));
+            let incoming = IncomingQuery { bytes: &bytes, transport, source };
+            respond_and_compare(&query_context(&reader.load(), &config), &incoming, &mut worker, 1)
+                .unwrap();
+        }
     }
 }
 

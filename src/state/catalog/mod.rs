@@ -44,6 +44,8 @@ pub mod archive;
 
 pub mod view;
 
+pub mod change_stamps;
+
 pub mod excerpt;
 
 pub mod delta;

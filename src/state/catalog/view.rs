@@ -11,6 +11,7 @@ use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 
 use crate::acl::stored::SecretHash;
+use crate::catalog::change_stamps::ChangeStamps;
 use crate::catalog::excerpt::ExcerptKey;
 use crate::catalog::state::Catalog;
 
@@ -19,6 +20,8 @@ use crate::catalog::state::Catalog;
 pub struct View {
     pub(in crate::catalog) catalog: Catalog,
     coverage: ViewCoverage,
+    /// Set when the view is published.
+    pub stamps: ChangeStamps,
     overlay_id: u64,
     /// The services that an overlay has changed. See `apply/overlay.rs`.
     pub(in crate::catalog) overlaid_services: BTreeSet<ServiceName>,
@@ -72,13 +75,19 @@ impl View {
     }
 
     fn with_coverage(catalog: Catalog, coverage: ViewCoverage) -> Self {
-        Self { catalog, coverage, overlay_id: 0, overlaid_services: BTreeSet::new() }
+        Self {
+            catalog,
+            coverage,
+            stamps: ChangeStamps::default(),
+            overlay_id: 0,
+            overlaid_services: BTreeSet::new(),
+        }
     }
 
     /// Returns a copy for an agent's own corrections. `id` must be unique and not zero.
     #[must_use]
     pub fn to_overlay(&self, id: u64) -> Self {
-        Self { overlay_id: id, ..self.clone() }
+        Self { overlay_id: id, stamps: ChangeStamps::default(), ..self.clone() }
     }
 
     /// Returns zero unless this view is an overlay. Revisions identify data only among the views

@@ -54,7 +54,7 @@ impl ViewPublisher {
         view: View,
         topics: impl IntoIterator<Item = &'a Topic>,
     ) {
-        self.shared.current.store(Arc::new(view));
+        self.store(view, None);
         self.shared.waiters.wake(topics);
     }
 
@@ -64,15 +64,25 @@ impl ViewPublisher {
         if changes.is_full_reset {
             self.publish_and_wake_all(view);
         } else {
-            self.publish_and_wake_topics(view, &changes.topics);
+            self.store(view, Some(changes));
+            self.shared.waiters.wake(&changes.topics);
         }
     }
 
     /// Makes `view` the catalog that readers see, and wakes all blocking queries. Use it when
     /// anything may have changed, as after a restore.
     pub fn publish_and_wake_all(&self, view: View) {
-        self.shared.current.store(Arc::new(view));
+        self.store(view, None);
         self.shared.waiters.wake_all();
+    }
+
+    fn store(&self, mut view: View, changes: Option<&Changes>) {
+        // A client agent must look up a service anyway, to mark it as used.
+        view.stamps = match changes.filter(|_| view.has_entire_catalog()) {
+            Some(changes) => self.load().stamps.after_changes(&changes.topics),
+            None => self.load().stamps.after_any_change(),
+        };
+        self.shared.current.store(Arc::new(view));
     }
 
     /// Queues a version for the history of services. If the queue is full, the version replaces the
