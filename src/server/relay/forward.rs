@@ -1,16 +1,14 @@
 //! Forwards an HTTP request to a server, with failover to the other servers.
 
 use std::collections::BTreeSet;
-use std::error::Error as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::{Body, Bytes};
+use axum::body::Bytes;
 use axum::http::request::Parts;
 use axum::http::{Method, Request, StatusCode, Uri};
 use axum::response::Response;
-use h2::Reason;
 use lictor_api::relay::{Relay, RelayBody, RelayError, RelayFuture};
 use lictor_api::request::rate;
 use lictor_base::model::time::parse_duration;
@@ -22,7 +20,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::http::strip_blocking_params;
 use crate::relay::NO_LEADER_HEADER;
-use crate::relay::connections::{AcquirePermitError, RelayConnectionPool, RequestPermit};
+use crate::relay::client::RequestPermit;
+use crate::relay::connections::{AcquirePermitError, RelayConnectionPool};
 
 /// Forwards the HTTP requests that this agent cannot handle locally to a server.
 pub(crate) struct ServerRelay<D>(Arc<ServerRelayInner<D>>);
@@ -72,16 +71,12 @@ impl<D: Dialer> Relay for ServerRelay<D> {
 
 impl<D: Dialer> ServerRelayInner<D> {
     async fn forward(&self, request: Request<RelayBody>) -> Result<Response, RelayError> {
-        let (mut head, content) = request.into_parts();
-        let (body, copy) = match content {
-            RelayBody::Buffered(bytes) => (bytes.clone().into(), Some(bytes)),
-            RelayBody::Streaming(body) => (body, None),
-            RelayBody::EmptyWithoutRetries => (Body::empty(), None),
-        };
+        let (mut head, mut body) = request.into_parts();
+        let copy = if let RelayBody::Buffered(bytes) = &body { Some(bytes.clone()) } else { None };
         let is_read =
             READ_METHODS.contains(&head.method) && copy.as_ref().is_some_and(Bytes::is_empty);
         let mut non_blocking_uri = strip_blocking_params(&head.uri).filter(|_| is_read);
-        let mut request = Request::from_parts(head.clone(), body);
+        let mut request = Request::from_parts(head.clone(), ());
         let (started, mut retries, mut leaderless) = (Instant::now(), 0, BTreeSet::new());
         let mut overloaded = BTreeSet::new();
         let mut deadline =
@@ -91,10 +86,10 @@ impl<D: Dialer> ServerRelayInner<D> {
             let server = permit.server();
             let sent = tokio::select! {
                 biased;
-                sent = permit.send(request) => Some(sent),
+                sent = permit.send(request, body) => Some(sent),
                 () = self.stop.cancelled(), if non_blocking_uri.is_some() => None,
             };
-            let mut error = match sent {
+            let error = match sent {
                 Some(Ok(response)) if is_overload(&response, &head) => {
                     self.route.fail_over(server);
                     let may_retry =
@@ -106,7 +101,7 @@ impl<D: Dialer> ServerRelayInner<D> {
                     overloaded.insert(server);
                     self.back_off_if_next_is_overloaded(&overloaded).await;
                     deadline = Instant::now() + self.hold_timeout;
-                    request = repeat_request(&head, copy.into(), started);
+                    (request, body) = (repeat_request(&head, started), RelayBody::Buffered(copy));
                     continue;
                 }
                 Some(Ok(mut response)) => {
@@ -122,20 +117,19 @@ impl<D: Dialer> ServerRelayInner<D> {
                         return Ok(response);
                     }
                     deadline = Instant::now() + self.hold_timeout;
-                    request = repeat_request(&head, Body::empty(), started);
+                    (request, body) = (repeat_request(&head, started), EMPTY_BODY);
                     continue;
                 }
                 Some(Err(error)) => error,
                 None => {
                     head.uri = non_blocking_uri.take().unwrap_or_default();
-                    request = Request::from_parts(head.clone(), Body::empty());
+                    (request, body) = (Request::from_parts(head.clone(), ()), EMPTY_BODY);
                     continue;
                 }
             };
-            tracing::debug!(%server, error = %error.error(), "lost the connection to a server while forwarding a request");
+            tracing::debug!(%server, error = %error.source, "lost the connection to a server while forwarding a request");
             self.route.fail_over(server);
-            let is_lost = error.message().is_none() && !is_refused_before_processing(error.error());
-            if is_lost {
+            if error.may_have_been_processed() {
                 if !is_read || retries == READ_RETRIES_MAX {
                     return Err(RelayError::ConnectionLost);
                 }
@@ -144,11 +138,9 @@ impl<D: Dialer> ServerRelayInner<D> {
             } else if deadline <= Instant::now() {
                 return Err(RelayError::NoServers);
             }
-            request = match (error.take_message(), &copy) {
-                (Some(unsent), _) => unsent,
-                (None, Some(copy)) => repeat_request(&head, copy.clone().into(), started),
-                (None, None) => return Err(RelayError::ConnectionLost),
-            };
+            let next_body = error.unsent.or_else(|| copy.clone().map(RelayBody::Buffered));
+            (request, body) =
+                (repeat_request(&head, started), next_body.ok_or(RelayError::ConnectionLost)?);
         }
     }
 
@@ -190,8 +182,8 @@ fn is_overload(response: &Response, head: &Parts) -> bool {
 
 /// Rebuilds a request that was first sent at `started`. A blocking query waits only for the rest of
 /// its `wait`, because its caller's timeout is still running.
-fn repeat_request(head: &Parts, body: Body, started: Instant) -> Request<Body> {
-    let mut request = Request::from_parts(head.clone(), body);
+fn repeat_request(head: &Parts, started: Instant) -> Request<()> {
+    let mut request = Request::from_parts(head.clone(), ());
     if let Some(uri) = shorten_wait(&head.uri, started.elapsed()) {
         *request.uri_mut() = uri;
     }
@@ -208,15 +200,7 @@ fn shorten_wait(uri: &Uri, elapsed: Duration) -> Option<Uri> {
     Uri::try_from(format!("{}?{}", uri.path(), params.join("&"))).ok()
 }
 
-/// Returns whether the server rejected the request unprocessed because it is shutting down (RFC
-/// 9113 §6.8, §8.7).
-fn is_refused_before_processing(error: &hyper::Error) -> bool {
-    let error = error.source().and_then(|source| source.downcast_ref::<h2::Error>());
-    error.is_some_and(|error| {
-        let reason = if error.is_go_away() { Reason::NO_ERROR } else { Reason::REFUSED_STREAM };
-        error.is_remote() && error.reason() == Some(reason)
-    })
-}
+const EMPTY_BODY: RelayBody = RelayBody::Buffered(Bytes::new());
 
 /// Methods without side effects, which are safe to retry.
 const READ_METHODS: [Method; 2] = [Method::GET, Method::HEAD];

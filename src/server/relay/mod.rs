@@ -14,12 +14,14 @@
 //! - For the same time, a request that gets 429 is repeated, unless its body is streamed.
 //! - When the agent stops, its blocking queries return the current data.
 //!
-//! Suggested reading order: [`mod@forward`] and [`mod@connections`] for the client agent, then
-//! [`mod@handler`] for the server.
+//! Suggested reading order: [`mod@forward`], [`mod@connections`] and [`mod@client`] for the client
+//! agent, then [`mod@handler`] for the server.
 
 mod forward;
 
 mod connections;
+
+mod client;
 
 mod handler;
 

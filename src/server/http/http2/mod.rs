@@ -10,6 +10,8 @@ mod hpack;
 
 mod stream;
 
+pub(crate) mod body;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,27 +2,25 @@
 
 use std::future::poll_fn;
 use std::net::IpAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::{Duration, UNIX_EPOCH};
 
 use axum::body::{Body, BodyDataStream, Bytes, HttpBody};
 use axum::http::{HeaderValue, Method, Request, StatusCode, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
+use h2::RecvStream;
 use h2::server::SendResponse;
-use h2::{Reason, RecvStream, SendStream};
-use hyper::body::{Frame, SizeHint};
 use lictor_api::HttpCaller;
 use lictor_api::request::unread_body::wrap_body_for_draining;
 use lictor_api::response::guarded_body::hold_guard_until_sent;
 use lictor_api::router::HttpService;
 use lictor_base::accept::ConnectionPermit;
-use lictor_base::model::limits::{HTTP_LINGER_TIMEOUT, HTTP_WRITE_TIMEOUT};
+use lictor_base::model::limits::HTTP_LINGER_TIMEOUT;
 use tokio::time::timeout;
 
 use crate::clock;
+use crate::http::http2::body::{receive_body, send_body};
 
 pub(super) struct Exchange {
     pub api: Arc<dyn HttpService>,
@@ -95,10 +93,8 @@ fn to_api_request(request: Request<RecvStream>) -> Request<Body> {
     if let Some(Ok(host)) = uri.authority.map(|it| HeaderValue::from_str(it.as_str())) {
         head.headers.insert(header::HOST, host);
     }
-    let length =
-        head.headers.get(header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
-    let remaining = length.or(stream.is_end_stream().then_some(0));
-    Request::from_parts(head, Body::new(RequestBody { stream, remaining }))
+    let body = receive_body(&head.headers, stream);
+    Request::from_parts(head, body)
 }
 
 /// After an error, dropping the stream resets it, so the client cannot mistake a part of the body
@@ -115,79 +111,9 @@ pub(super) async fn send_response(
     if let Ok(date) = HeaderValue::try_from(httpdate::fmt_http_date(now)) {
         head.headers.entry(header::DATE).or_insert(date);
     }
-    let mut is_complete = body.is_end_stream();
+    let is_complete = body.is_end_stream();
     let mut stream = responder.send_response(Response::from_parts(head, ()), is_complete)?;
-    let mut chunks = body.into_data_stream();
-    while !is_complete {
-        let chunk = tokio::select! {
-            biased;
-            reason = poll_fn(|context| stream.poll_reset(context)) => return Err(reason?.into()),
-            chunk = chunks.next() => chunk.transpose().map_err(|_| Reason::INTERNAL_ERROR)?,
-        };
-        is_complete = chunk.is_none() || chunks.is_end_stream();
-        send_chunk(&mut stream, chunk.unwrap_or_default(), is_complete).await?;
-    }
-    Ok(())
-}
-
-/// Sends `chunk` as fast as the client's flow control window allows.
-async fn send_chunk(
-    stream: &mut SendStream<Bytes>,
-    mut chunk: Bytes,
-    is_last: bool,
-) -> Result<(), h2::Error> {
-    stream.reserve_capacity(chunk.len());
-    while stream.capacity() < chunk.len() {
-        match stream.capacity() {
-            0 => {
-                let granted =
-                    timeout(HTTP_WRITE_TIMEOUT, poll_fn(|context| stream.poll_capacity(context)));
-                granted.await.ok().flatten().ok_or(Reason::CANCEL)??;
-            }
-            capacity => {
-                // The connection's task may have raised the capacity since the comparison.
-                stream.send_data(chunk.split_to(capacity.min(chunk.len())), false)?;
-            }
-        }
-    }
-    stream.send_data(chunk, is_last)
-}
-
-struct RequestBody {
-    stream: RecvStream,
-    /// The unread part of `Content-Length`. At 0 the body is complete, even if a reset follows.
-    remaining: Option<u64>,
-}
-
-impl HttpBody for RequestBody {
-    type Data = Bytes;
-    type Error = h2::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        if self.is_end_stream() {
-            return Poll::Ready(None);
-        }
-        let chunk = ready!(self.stream.poll_data(context)).transpose()?;
-        self.remaining = match &chunk {
-            Some(chunk) => {
-                let _ = self.stream.flow_control().release_capacity(chunk.len());
-                self.remaining.map(|bytes| bytes.saturating_sub(chunk.len() as u64))
-            }
-            None => Some(0),
-        };
-        Poll::Ready(chunk.map(|chunk| Ok(Frame::data(chunk))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.remaining == Some(0)
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.remaining.map(SizeHint::with_exact).unwrap_or_default()
-    }
+    if is_complete { Ok(()) } else { send_body(&mut stream, body).await }
 }
 
 /// How long a response waits for the rest of an upload.
