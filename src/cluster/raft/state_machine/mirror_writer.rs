@@ -200,7 +200,7 @@ impl MirrorWriter {
     /// Flushes changes, triggers log purges and compacts the database, until it is dropped or an
     /// operation fails.
     pub(in crate::raft) async fn run(self: Arc<Self>, raft: Raft) {
-        let mut uncompacted_since = None;
+        let (mut uncompacted_since, mut recent_bytes) = (None, 0_u64);
         let mut next_flush_at = Instant::now();
         loop {
             let due = uncompacted_since.map_or_else(Instant::now, |since| since + COMPACT_DELAY);
@@ -209,10 +209,11 @@ impl MirrorWriter {
                 // starve it.
                 biased;
                 () = tokio::time::sleep_until(due), if uncompacted_since.is_some() => {
-                    if self.run_on_catalog_database(Self::compact).await.is_err() {
+                    let is_quiet = std::mem::take(&mut recent_bytes) <= QUIET_BYTES_MAX;
+                    if self.compact(is_quiet).await.is_err() {
                         return;
                     }
-                    uncompacted_since = None;
+                    uncompacted_since = (!is_quiet).then(Instant::now);
                     continue;
                 }
                 () = self.changed.notified() => {}
@@ -221,6 +222,7 @@ impl MirrorWriter {
             let end = next_flush_at.max(Instant::now() + FLUSH_DELAY);
             let _ = tokio::time::timeout_at(end, self.flush_due.notified()).await;
             let bytes = u64::try_from(lock(&self.pending).bytes).unwrap_or(u64::MAX);
+            recent_bytes = recent_bytes.saturating_add(bytes);
             next_flush_at = Instant::now() + Duration::from_secs(bytes / FLUSH_BYTES_PER_SECOND);
             if self.flush().await.is_err() {
                 return;
@@ -304,8 +306,13 @@ impl MirrorWriter {
         self.first_unsynced_seqno.store(mirror.next_seqno(), std::sync::atomic::Ordering::Relaxed);
     }
 
-    fn compact(&self, mirror: CatalogMirror) -> io::Result<CatalogMirror> {
-        mirror.compact_if_bloated(&self.latest_applied_state(), &self.health)
+    async fn compact(self: &Arc<Self>, is_quiet: bool) -> io::Result<()> {
+        self.run_on_catalog_database(move |writer, mirror| {
+            let (state, health) = (writer.latest_applied_state(), &writer.health);
+            let mirror = if is_quiet { mirror.shrink(&state, health)? } else { mirror };
+            mirror.compact_if_bloated(&state, health)
+        })
+        .await
     }
 }
 
@@ -333,6 +340,9 @@ const FLUSH_BYTES_PER_SECOND: u64 = 4 * 1024;
 
 /// How long after a change to check whether the catalog database needs compaction.
 const COMPACT_DELAY: Duration = Duration::from_secs(10);
+
+/// A server is quiet if its commands have at most this size within `COMPACT_DELAY`.
+const QUIET_BYTES_MAX: u64 = 256 * 1024;
 
 /// The entry count and total command size at which an on-disk log is purged.
 const PURGE_ON_DISK: (u64, usize) = (8_192, 16 * 1024 * 1024);

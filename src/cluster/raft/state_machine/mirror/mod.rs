@@ -194,6 +194,14 @@ impl CatalogMirror {
         }
     }
 
+    /// Rewrites the database if its journals and obsolete files add more than a quarter to its tables.
+    /// fjall would delete those only after many more writes.
+    pub(in crate::raft) fn shrink(self, state: &Replica, health: &DiskHealth) -> io::Result<Self> {
+        let (total, tables) = (self.0.bytes_on_disk()?, self.0.rows.disk_space());
+        let is_due = tables + SHRINK_BYTES_MIN.max(tables / 4) < total;
+        if is_due && health.has_free_space(total) { self.rewrite(state) } else { Ok(self) }
+    }
+
     /// Returns the fjall sequence number of the next write.
     pub(in crate::raft) fn next_seqno(&self) -> u64 {
         self.0.database.seqno()
@@ -218,6 +226,9 @@ const REWRITE_ROWS_MIN: usize = 100_000;
 /// The catalog database is compacted once its files exceed twice the size of the live rows plus
 /// this many bytes.
 const BLOAT_BYTES: u64 = 24 * 1024 * 1024;
+
+/// A smaller gain does not justify a rewrite.
+const SHRINK_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
 #[cfg(test)]
 mod tests;

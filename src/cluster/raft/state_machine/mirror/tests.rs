@@ -1,6 +1,7 @@
 //! Tests that the on-disk catalog matches the in-memory one after random commands, mass deletes and
 //! compaction.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use lictor_base::model::name::{KvKey, KvPrefix};
@@ -150,4 +151,23 @@ fn bloated_mirror_is_compacted() {
     let compacted = compact(&mut fixture);
     assert!(compacted < 1024 * 1024, "{disk_bytes} bytes became {compacted}");
     fixture.reopen_and_compare("compacted");
+}
+
+#[test]
+fn shrinking_frees_the_journal_once() {
+    let mut fixture = MirrorFixture::new();
+    for number in 0..80 {
+        let (key, value) = (KvKey::new(format!("k{number}")).unwrap(), vec![1; 1 << 18].into());
+        fixture.apply(&Command::KvSet(KvSet { key, value, flags: 0, cas: None }));
+        fixture.flush();
+    }
+    let directories = [(); 2].map(|()| {
+        let before = fs_err::metadata(fixture.path()).unwrap().ino();
+        let mirror = fixture.mirror.take().unwrap();
+        fixture.mirror = Some(mirror.shrink(&fixture.state, &fixture.health).unwrap());
+        (before, fs_err::metadata(fixture.path()).unwrap().ino())
+    });
+    assert_eq!(directories.map(|(before, after)| before == after), [false, true]);
+    assert!(bytes_on_disk(&fixture.path()).unwrap() < 22 << 20);
+    fixture.reopen_and_compare("shrunk");
 }
