@@ -136,6 +136,8 @@ def large(cluster, options):
     rows["restart (ms)"] = wait_until(lambda: resolves(leader), 300, "an answer") * 1_000
     cluster.wait_until_whole()
     measure("restore", lambda: run("snapshot", "restore", f"{leader.data}.snap"))
+    status = Path(f"/proc/{leader.process.pid}/status").read_text()
+    rows["restore: peak memory (MiB)"] = int(status.split("VmHWM:")[1].split()[0]) / 1024
     return rows
 
 

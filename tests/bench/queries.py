@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Measures DNS with dnsperf: the CPU time of forwarding, or the latency at a fixed rate while the catalog changes.
+"""Measures DNS with dnsperf: the CPU time of forwarding and of many names, or the latency at a fixed rate.
 
     apt install dnsperf knot unbound
-    tests/bench/run resolver latency
+    tests/bench/run resolver many-names latency
 
 The measured server has core 0. dnsperf, the upstream server and this program share core 1.
 """
@@ -26,10 +26,11 @@ sys.path.append(str(Path(__file__).resolve().parents[1]))
 from support import SERVER, Agent, Place, address, at_rate, short, until  # noqa: E402
 
 ON_SERVER_CORE = ["taskset", "-c", "0"]
-ZONE = "$TTL 1h\n@ SOA ns host 1 2h 10m 1w 5m\n@ NS ns\nns A 192.0.2.53\n* A 192.0.2.1\n"
+ZONE = "$TTL 1h\n@ SOA ns host 1 2h 10m 1w 5m\n@ NS ns\nns A 192.0.2.53\n"
 CACHED_NAMES, NEW_NAMES_PER_SECOND_MAX = 100, 100_000
 SERVICES, INSTANCES = 1_000, 10
 QUERIES_PER_SECOND, CHANGES_PER_SECOND = 2_000, 100
+MANY_SERVICES, MANY_INSTANCES, MANY_NODES = 10_000, 3, 1_000
 TIMEOUT_SECONDS = 1
 
 
@@ -43,28 +44,37 @@ def start_agents(place: Place, options: argparse.Namespace, *settings: str) -> d
     return agents
 
 
-def run_dnsperf(server: str, names: list[str], *flags: str) -> str:
-    """Queries the A records of the names, checks that every response is NOERROR, and returns dnsperf's output."""
+def run_dnsperf(server: str, names: list[str], *flags: str, types: str = "A", codes: str = "NOERROR") -> str:
+    """Queries the types of each name, checks which response codes occur, and returns dnsperf's output."""
     ip, port = server.split(":")
     # With a pipe for the output, this process would compete with dnsperf for its core.
     with tempfile.NamedTemporaryFile() as queries, tempfile.NamedTemporaryFile() as log:
-        Path(queries.name).write_text("".join(f"{name} A\n" for name in names))
+        Path(queries.name).write_text("".join(f"{name} {it}\n" for name in names for it in types.split()))
         command = ["dnsperf", "-s", ip, "-p", port, "-d", queries.name, "-e", f"-t{TIMEOUT_SECONDS}", *flags]
         subprocess.run(command, stdout=log, check=True)
         output = Path(log.name).read_text()
-    assert re.search(r"Response codes: +NOERROR \d+ \(100.00%\)\n", output), output[-1_000:]
+    assert re.findall("[A-Z]+", re.findall("Response codes:(.*)", output)[0]) == codes.split(), output[-1_000:]
     return output
+
+
+def count_completed(output: str) -> int:
+    return int(re.findall(r"Queries completed: +(\d+)", output)[0])
+
+
+def start_knot(place: Place, beside: Agent, domain: str, zone: str) -> subprocess.Popen[bytes]:
+    process = place.spawn(beside, "knotd", "-c", place.write("knot.conf", (
+        f"server:\n  listen: {address(9)}@5300\n  rundir: {place.folder}\n  udp-workers: 1\n"
+        f"database:\n  storage: {place.folder}\n"
+        f"zone:\n  - domain: {domain}\n    file: {place.write('zone', ZONE + zone)}\n")))
+    until(lambda: short(f"{address(9)}:5300", f"ns.{domain}"), "an answer from Knot")
+    return process
 
 
 def resolver(place: Place, options: argparse.Namespace) -> dict[str, list[Rows]]:
     upstream = address(9)
     agents = start_agents(place, options, f'recursors = ["{upstream}:5300"]')
     servers = {name: (agent.dns, agent.process) for name, agent in agents.items()}
-    place.spawn(agents["lictor"], "knotd", "-c", place.write("knot.conf", (
-        f"server:\n  listen: {upstream}@5300\n  rundir: {place.folder}\n  udp-workers: 1\n"
-        f"database:\n  storage: {place.folder}\n"
-        f"zone:\n  - domain: site.example\n    file: {place.write('zone', ZONE)}\n")))
-    until(lambda: short(f"{upstream}:5300", "ns.site.example"), "an answer from Knot")
+    start_knot(place, agents["lictor"], "site.example", "* A 192.0.2.1\n")
     if shutil.which("unbound"):
         forward = f'forward-zone: name: "site.example" forward-addr: {upstream}@5300'
         process = place.unbound(agents["lictor"], 3, forward)
@@ -80,8 +90,37 @@ def resolver(place: Place, options: argparse.Namespace) -> dict[str, list[Rows]]
                     run_dnsperf(server, names, "-n1")
                 before = cpu_seconds(process)
                 output = run_dnsperf(server, names, f"-l{options.seconds}", "-c4", *(["-n1"] if kind == "new" else []))
-                cost = (cpu_seconds(process) - before) / int(re.findall(r"Queries completed: +(\d+)", output)[0])
+                cost = (cpu_seconds(process) - before) / count_completed(output)
                 rounds[name].append({f"CPU time per forwarded {kind} name (µs)": cost * 1e6})
+    return rounds
+
+
+def many_names(place: Place, options: argparse.Namespace) -> dict[str, list[Rows]]:
+    agent = start_agents(place, options)["lictor"]
+    instances = [(n // MANY_INSTANCES, n % MANY_NODES) for n in range(MANY_SERVICES * MANY_INSTANCES)]
+    for node in range(MANY_NODES):
+        agent.put("catalog/register", {"Node": f"n{node}", "Address": "192.0.2.1"})
+    for first in range(0, len(instances), 64):
+        agent.put("txn", [set_instance(*it) for it in instances[first:first + 64]])
+    zone = "".join(f"s{service}.service A 10.0.{node >> 8}.{node & 255}\n" for service, node in instances)
+    knot = start_knot(place, agent, "consul", zone)
+    subprocess.run(["taskset", "-apc", "0", str(knot.pid)], check=True, stdout=subprocess.DEVNULL)
+    names = [f"s{random.randrange(MANY_SERVICES) if n % 5 else -n - 1}.service.consul" for n in range(100_000)]
+
+    def measure(server: str, process: subprocess.Popen[bytes], other_seconds: float = 0) -> float:
+        before = cpu_seconds(process)
+        output = run_dnsperf(server, names, f"-l{options.seconds}", "-c8", types="A AAAA", codes="NOERROR NXDOMAIN")
+        return (cpu_seconds(process) - before - other_seconds) * 1e6 / count_completed(output)
+
+    rounds: dict[str, list[Rows]] = {"lictor": [], "Knot": []}
+    for _ in range(options.rounds):
+        still, peer = measure(agent.dns, agent.process), measure(f"{address(9)}:5300", knot)
+        with at_rate(CHANGES_PER_SECOND, lambda _: agent.put("txn", [set_instance(*random.choice(instances))])):
+            before = cpu_seconds(agent.process)
+            time.sleep(options.seconds)
+            changing = measure(agent.dns, agent.process, cpu_seconds(agent.process) - before)
+        for name, costs in [("lictor", [still, changing]), ("Knot", [peer, peer])]:
+            rounds[name].append(dict(zip(["CPU time per query (µs)", "with changes (µs)"], costs, strict=True)))
     return rounds
 
 
@@ -122,7 +161,7 @@ def measure_latency(agent: Agent, seconds: float) -> Rows:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parts = {"resolver": resolver, "latency": latency}
+    parts = {"resolver": resolver, "many-names": many_names, "latency": latency}
     parser.add_argument("part", choices=parts)
     parser.add_argument("--lictor", metavar="PATH", required=True)
     parser.add_argument("--consul", metavar="PATH")
