@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | a further probe fails in succession | halves | slow down after the sixth |
 //! | a late ack follows three failures, which shows congestion | drops to the minimum | slow down |
-//! | a late ack follows fewer failures | halves, which shows congestion at a quarter of the maximum | unchanged |
+//! | a late ack follows a slow success and a failure | halves; a quarter of the maximum shows congestion | unchanged |
 //! | a probe succeeds in time | doubles, or grows by a quarter after congestion | return to normal |
 //!
 //! Regular probes and all replies are always sent, if necessary without their piggybacked updates.
@@ -27,6 +27,8 @@ pub(super) struct TrafficBudget {
     /// When the latest regular probe was sent, unless it has succeeded.
     probe_sent_at: Option<Now>,
     failed_probes: u32,
+    /// The round-trip time of the latest probe that succeeded.
+    latest_rtt: Duration,
     /// Whether members have answered late, and the rate has not recovered since.
     is_congested: bool,
 }
@@ -50,6 +52,7 @@ impl TrafficBudget {
             probe_period,
             probe_sent_at: None,
             failed_probes: 0,
+            latest_rtt: Duration::ZERO,
             is_congested: false,
         }
     }
@@ -87,8 +90,8 @@ impl TrafficBudget {
     pub(super) fn record_ack(&mut self, is_for_latest_probe: bool, now: Now) -> bool {
         let is_timely =
             |sent: &mut Now| is_for_latest_probe && now.since(*sent) <= self.probe_period;
-        if self.probe_sent_at.take_if(is_timely).is_some() {
-            self.failed_probes = 0;
+        if let Some(sent) = self.probe_sent_at.take_if(is_timely) {
+            (self.failed_probes, self.latest_rtt) = (0, now.since(sent));
             self.set_rate(self.rate + self.rate / if self.is_congested { 4 } else { 1 }, now);
             self.is_congested &= self.rate < GOSSIP_BYTES_PER_SECOND_MAX;
             return true;
@@ -96,9 +99,9 @@ impl TrafficBudget {
         if CONGESTION_FAILURES_MIN <= self.failed_probes {
             self.is_congested = true;
             self.set_rate(GOSSIP_BYTES_PER_SECOND_MIN, now);
-        } else if 0 < self.failed_probes {
-            // Behind a short queue, some probes still succeed. With a single distant member, the
-            // next probe would have succeeded before this ack.
+        } else if 0 < self.failed_probes && self.probe_period / 4 < self.latest_rtt {
+            // Behind a short queue, some probes still succeed. Unlike distant members, the queue
+            // delays those too.
             self.set_rate(self.rate / 2, now);
             self.is_congested |= self.rate <= GOSSIP_BYTES_PER_SECOND_MAX / 4;
         }
@@ -154,10 +157,12 @@ mod tests {
 
     #[test]
     fn rate_and_pace_follow_the_probes() {
-        // A probe succeeds (`+`), fails (`-`), or fails while an earlier one gets its ack (`L`).
+        // A probe succeeds quickly (`+`) or slowly (`s`), fails (`-`), or fails while an earlier one
+        // gets its ack (`L`).
         for (probes, rate, slowdown) in [
             ("+-+L+LL+", 48_000, 1),
-            ("LLL+", 7_500, 1),
+            ("ss-ss", 48_000, 1),
+            ("sLLLs", 3_750, 1),
             ("----", 12_000, 1),
             ("-------", 3_000, 4),
             ("-------++++", 48_000, 1),
@@ -169,7 +174,7 @@ mod tests {
             for (time, probe) in (0..).step_by(500).zip(probes.chars()) {
                 budget.record_probe(Now(time));
                 if probe != '-' {
-                    budget.record_ack(probe == '+', Now(time + 1));
+                    budget.record_ack(probe != 'L', Now(time + if probe == 's' { 400 } else { 1 }));
                 }
             }
             assert_eq!((budget.rate, budget.probe_slowdown()), (rate, slowdown), "{probes}");
