@@ -27,6 +27,7 @@ use crate::raft::log::LogStore;
 use crate::raft::log::backend::{CommitGroup, LogBackend};
 use crate::raft::log::disk::DiskLogBackend;
 use crate::raft::node::{open_storage, spawn_log_writer, start_with_storage};
+use crate::raft::store::bytes_on_disk;
 use crate::raft::watermark::DurableMarks;
 use crate::raft::{RaftNode, RaftOptions, start};
 
@@ -204,6 +205,19 @@ async fn writes_survive_shutdown() {
     assert!(cluster.term < node.cluster_status().term);
     node.read_barrier(ReadConsistency::Linearizable).await.unwrap();
     node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn state_shrinks_while_the_end_of_a_burst_awaits_its_flush() {
+    let (dir, value) = (tempfile::tempdir().unwrap(), "x".repeat(300_000));
+    let (node, _reader) = start_node(Some(dir.path())).await;
+    for number in 0..100 {
+        node.propose(&Principal::Agent, kv_set(&format!("k{number}"), &value)).await.unwrap();
+    }
+    tokio::time::pause();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let bytes = bytes_on_disk(&dir.path().join("state")).unwrap();
+    assert!(bytes < 37_500_000, "30 MB of values take {bytes} bytes");
 }
 
 #[tokio::test]

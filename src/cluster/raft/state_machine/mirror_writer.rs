@@ -29,6 +29,8 @@ pub(in crate::raft) struct MirrorWriter {
     changed: Notify,
     /// Wakes the writer task when so many changes are pending that it should flush immediately.
     flush_due: Notify,
+    /// Starts the delay before the next check whether the database needs compaction.
+    compaction_due: Notify,
     /// Wakes the log purger after the catalog has been synced for a snapshot.
     pub(in crate::raft) snapshot_built: Notify,
     /// The on-disk catalog, or `None` without a data dir or after closing. Locked for the duration
@@ -61,6 +63,8 @@ struct PendingChanges {
     entries_in_log: u64,
     /// The size of the commands applied since the last log purge.
     bytes_in_log: usize,
+    /// The size of the commands applied since the last check for compaction.
+    recent_bytes: usize,
     sizes: LogSizeIndex,
 }
 
@@ -82,6 +86,7 @@ impl MirrorWriter {
             pending: Mutex::new(PendingChanges { state, ..PendingChanges::default() }),
             changed: Notify::new(),
             flush_due: Notify::new(),
+            compaction_due: Notify::new(),
             snapshot_built: Notify::new(),
             mirror: Mutex::new(mirror),
             is_on_disk,
@@ -130,6 +135,7 @@ impl MirrorWriter {
         pending.bytes += bytes;
         pending.entries_in_log += entries;
         pending.bytes_in_log += bytes;
+        pending.recent_bytes += bytes;
         let is_over_threshold = FLUSH_ENTRIES <= pending.entries || FLUSH_BYTES <= pending.bytes;
         let is_due = is_over_threshold || self.should_purge_log(&pending);
         drop(pending);
@@ -200,36 +206,42 @@ impl MirrorWriter {
     /// Flushes changes, triggers log purges and compacts the database, until it is dropped or an
     /// operation fails.
     pub(in crate::raft) async fn run(self: Arc<Self>, raft: Raft) {
-        let (mut uncompacted_since, mut recent_bytes) = (None, 0_u64);
+        tokio::select! {
+            biased;
+            () = self.compact_after_flushes() => {}
+            () = self.flush_after_changes(raft) => {}
+        }
+    }
+
+    async fn flush_after_changes(self: &Arc<Self>, raft: Raft) {
         let mut next_flush_at = Instant::now();
         loop {
-            let due = uncompacted_since.map_or_else(Instant::now, |since| since + COMPACT_DELAY);
-            tokio::select! {
-                // Check the compaction timer first, so that a steady stream of changes cannot
-                // starve it.
-                biased;
-                () = tokio::time::sleep_until(due), if uncompacted_since.is_some() => {
-                    let is_quiet = std::mem::take(&mut recent_bytes) <= QUIET_BYTES_MAX;
-                    if self.compact(is_quiet).await.is_err() {
-                        return;
-                    }
-                    uncompacted_since = (!is_quiet).then(Instant::now);
-                    continue;
-                }
-                () = self.changed.notified() => {}
-            }
+            self.changed.notified().await;
             // Let changes accumulate until the deadline, unless a flush becomes due earlier.
             let end = next_flush_at.max(Instant::now() + FLUSH_DELAY);
             let _ = tokio::time::timeout_at(end, self.flush_due.notified()).await;
             let bytes = u64::try_from(lock(&self.pending).bytes).unwrap_or(u64::MAX);
-            recent_bytes = recent_bytes.saturating_add(bytes);
             next_flush_at = Instant::now() + Duration::from_secs(bytes / FLUSH_BYTES_PER_SECOND);
             if self.flush().await.is_err() {
                 return;
             }
-            uncompacted_since.get_or_insert_with(Instant::now);
+            self.compaction_due.notify_one();
             if self.reset_counters_if_purge_due() && raft.trigger().snapshot().await.is_err() {
                 return;
+            }
+        }
+    }
+
+    async fn compact_after_flushes(self: &Arc<Self>) {
+        loop {
+            self.compaction_due.notified().await;
+            tokio::time::sleep(COMPACT_DELAY).await;
+            let is_quiet = std::mem::take(&mut lock(&self.pending).recent_bytes) <= QUIET_BYTES_MAX;
+            if self.compact(is_quiet).await.is_err() {
+                return;
+            }
+            if !is_quiet {
+                self.compaction_due.notify_one();
             }
         }
     }
@@ -342,7 +354,7 @@ const FLUSH_BYTES_PER_SECOND: u64 = 4 * 1024;
 const COMPACT_DELAY: Duration = Duration::from_secs(10);
 
 /// A server is quiet if its commands have at most this size within `COMPACT_DELAY`.
-const QUIET_BYTES_MAX: u64 = 256 * 1024;
+const QUIET_BYTES_MAX: usize = 256 * 1024;
 
 /// The entry count and total command size at which an on-disk log is purged.
 const PURGE_ON_DISK: (u64, usize) = (8_192, 16 * 1024 * 1024);
