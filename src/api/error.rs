@@ -166,6 +166,7 @@ impl ApiError {
                 | ProposeError::Stopping => StatusCode::INTERNAL_SERVER_ERROR,
             },
             Self::Relay(error) => match error {
+                RelayError::IncompleteBody => StatusCode::BAD_REQUEST,
                 RelayError::Busy => StatusCode::SERVICE_UNAVAILABLE,
                 RelayError::NoServers | RelayError::ConnectionLost => {
                     StatusCode::INTERNAL_SERVER_ERROR

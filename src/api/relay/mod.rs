@@ -81,6 +81,9 @@ pub enum RelayError {
         "the connection to the server was lost before it responded: a write may or may not have been applied, read before you retry"
     )]
     ConnectionLost,
+    /// The caller stopped sending a body that was already being forwarded.
+    #[error("The request's body is incomplete or malformed")]
+    IncompleteBody,
     /// Too many forwarded requests are in flight.
     #[error("Too many requests on this agent are waiting for a server")]
     Busy,

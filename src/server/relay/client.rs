@@ -22,7 +22,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::io::InspectReader;
 
-use crate::http::http2::body::{receive_body, send_body};
+use crate::http::http2::body::{UNREADABLE_BODY, receive_body, send_body};
 use crate::relay::ConnectionTasks;
 
 /// The connection is closed when the last reference is dropped.
@@ -157,8 +157,8 @@ impl RequestPermit {
                 RelayBody::Buffered(_) | RelayBody::EmptyWithoutRetries => Ok(()),
                 RelayBody::Streaming(body) => Box::pin(send_body(&mut stream, body)).await,
             };
-            if sent.is_err() {
-                stream.send_reset(Reason::CANCEL);
+            if let Err(error) = sent {
+                stream.send_reset(error.reason().unwrap_or(Reason::CANCEL));
             }
             std::future::pending().await
         };
@@ -175,6 +175,12 @@ impl RequestPermit {
 }
 
 impl SendError {
+    /// Returns whether this agent reset the stream because it could not read the caller's body.
+    pub(super) fn is_caused_by_body(&self) -> bool {
+        let error = &self.source;
+        error.is_reset() && !error.is_remote() && error.reason() == Some(UNREADABLE_BODY)
+    }
+
     /// A server that shuts down says which requests it has not processed (RFC 9113 §6.8, §8.7).
     pub(super) fn may_have_been_processed(&self) -> bool {
         let error = &self.source;

@@ -120,6 +120,9 @@ impl<D: Dialer> ServerRelayInner<D> {
                     (request, body) = (repeat_request(&head, started), EMPTY_BODY);
                     continue;
                 }
+                Some(Err(error)) if error.is_caused_by_body() => {
+                    return Err(RelayError::IncompleteBody);
+                }
                 Some(Err(error)) => error,
                 None => {
                     head.uri = non_blocking_uri.take().unwrap_or_default();

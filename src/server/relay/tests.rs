@@ -190,6 +190,17 @@ async fn large_bodies_are_relayed_both_ways() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn aborted_upload_is_not_blamed_on_the_server() {
+    let servers = [leader_server(), leader_server()];
+    let harness = RelayHarness::new(servers.iter().map(|it| it.router.clone() as _).collect());
+    let chunks = futures_util::stream::iter([Ok("abc"), Err("aborted")]);
+    let request = Request::put("/v1/kv/a").body(Body::from_stream(chunks)).unwrap();
+    assert_eq!(harness.agent.send(request).await.status(), StatusCode::BAD_REQUEST);
+    assert_eq!(harness.route.current(), Some(server_address(1)));
+    assert!(harness.request("GET /v1/kv/a").await.starts_with("404"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn snapshot_is_relayed_both_ways() {
     let (_server, harness) = RelayHarness::with_one_server();
     harness.request("PUT /v1/kv/a one").await;

@@ -25,7 +25,7 @@ pub(crate) async fn send_body(stream: &mut SendStream<Bytes>, body: Body) -> Res
         let chunk = tokio::select! {
             biased;
             reason = poll_fn(|context| stream.poll_reset(context)) => return Err(reason?.into()),
-            chunk = chunks.next() => chunk.transpose().map_err(|_| Reason::INTERNAL_ERROR)?,
+            chunk = chunks.next() => chunk.transpose().map_err(|_| UNREADABLE_BODY)?,
         };
         is_complete = chunk.is_none() || chunks.is_end_stream();
         send_chunk(stream, chunk.unwrap_or_default(), is_complete).await?;
@@ -92,3 +92,6 @@ impl HttpBody for ReceivedBody {
         self.remaining.map(SizeHint::with_exact).unwrap_or_default()
     }
 }
+
+/// The error of [`send_body`] if the body itself fails.
+pub(crate) const UNREADABLE_BODY: Reason = Reason::INTERNAL_ERROR;
