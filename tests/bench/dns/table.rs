@@ -235,6 +235,18 @@ fn per_answer_cost(
     })
 }
 
+/// Waits up to a second for the work that follows a write, such as recording the history.
+fn wait_until_idle(server: &BenchServer) {
+    let period = Duration::from_millis(50);
+    for _ in 0..20 {
+        let before = server.process.usage().cpu;
+        std::thread::sleep(period);
+        if server.process.usage().cpu.saturating_sub(before) < period / 10 {
+            return;
+        }
+    }
+}
+
 /// Repeatedly changes all services and then queries each one once. Only the queries are measured.
 fn measure_cache_misses(
     server: &BenchServer,
@@ -246,6 +258,7 @@ fn measure_cache_misses(
     for round in 0..MISS_ROUNDS {
         if let Some(http) = server.http {
             register::register_all(http, data::address_changes(round))?;
+            wait_until_idle(server);
         }
         let (before, started) = (server.process.usage(), Instant::now());
         let stats = load::run(queries, plan)?;
