@@ -1,5 +1,6 @@
 //! Starts and stops an openraft instance and its helper tasks.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
 use lictor_base::supervise::in_current_sim_process;
@@ -39,6 +40,8 @@ pub(super) struct Consensus {
     pub(super) command_queue: CommandQueue,
     /// The index of the last log entry in the catalog `View` that readers currently see.
     pub(super) published_index: watch::Receiver<u64>,
+    /// See [`StateMachine::applying_index`].
+    pub(super) applying_index: Arc<AtomicU64>,
     /// The Raft IDs of the voters when this instance started.
     pub(super) initial_voters: Vec<u64>,
     pub(super) timing: RaftTiming,
@@ -59,6 +62,7 @@ impl Consensus {
         let RaftStorage { id, mut log, state, mirror_writer, .. } = storage;
         let mut machine = StateMachine::new(state, publisher, Arc::clone(&mirror_writer));
         let published_index = machine.published_index();
+        let applying_index = Arc::clone(&machine.applying_index);
         let membership = StorageHelper::new(&mut log, &mut machine).get_membership().await;
         let voters: Vec<u64> =
             membership.map_err(consensus_error)?.effective().membership().voter_ids().collect();
@@ -90,6 +94,7 @@ impl Consensus {
             gate: WriteGate::default(),
             command_queue,
             published_index,
+            applying_index,
             initial_voters: voters,
             timing,
             tasks,

@@ -27,7 +27,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::raft::node::RaftNode;
 use crate::raft::node::consensus::Consensus;
-use crate::raft::node::leader_request::{BarrierRequest, LeaderRequest as _, LeaderResponse};
+use crate::raft::node::leader_request::{BarrierRequest, LeaderResponse};
 use crate::raft::responder::UnappliedCommand;
 use crate::raft::types::LeaderId;
 
@@ -235,7 +235,7 @@ impl RaftNode {
 
     /// Confirms the leadership, and waits until the published catalog has all committed entries.
     async fn catch_up_as_leader(&self) -> bool {
-        match BarrierRequest::LEASE.execute(self).await {
+        match BarrierRequest::LEASE.confirm(self).await {
             Ok(LeaderResponse::Done { index, .. }) => self.wait_until_entry_visible(index).await,
             Ok(LeaderResponse::NotLeader) | Err(_) => false,
         }

@@ -73,14 +73,12 @@ pub(super) struct BarrierRequest {
 
 impl BarrierRequest {
     pub(super) const LEASE: Self = Self { is_linearizable: false };
-}
 
-impl LeaderRequest for BarrierRequest {
-    const METHOD: RpcMethod = RpcMethod::Barrier;
-    const IS_IDEMPOTENT: bool = true;
-    type Result = ();
-
-    async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<()>, ProposeError> {
+    /// Asks openraft's core, which runs on another thread. The index covers all committed entries.
+    pub(super) async fn confirm(
+        &self,
+        node: &RaftNode,
+    ) -> Result<LeaderResponse<()>, ProposeError> {
         let consensus = node.inner.consensus.load_full();
         if node.inner.is_restarting() {
             return Ok(LeaderResponse::NotLeader);
@@ -105,6 +103,20 @@ impl LeaderRequest for BarrierRequest {
     }
 }
 
+impl LeaderRequest for BarrierRequest {
+    const METHOD: RpcMethod = RpcMethod::Barrier;
+    const IS_IDEMPOTENT: bool = true;
+    type Result = ();
+
+    async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<()>, ProposeError> {
+        let may_use_lease = !self.is_linearizable && !node.inner.is_restarting();
+        if may_use_lease && let Some(index) = node.inner.lease_read_index() {
+            return Ok(LeaderResponse::Done { index, result: () });
+        }
+        self.confirm(node).await
+    }
+}
+
 /// Renews a session. The leader must handle it, because session TTL timers exist only in the
 /// leader's memory.
 #[derive(Serialize, Deserialize)]
@@ -120,7 +132,7 @@ impl LeaderRequest for RenewSessionRequest {
     async fn execute(&self, node: &RaftNode) -> Result<LeaderResponse<()>, ProposeError> {
         // Confirm the leadership first, so that a deposed leader cannot report the session as
         // renewed.
-        let outcome = BarrierRequest::LEASE.execute(node).await?;
+        let outcome = BarrierRequest::LEASE.confirm(node).await?;
         if let LeaderResponse::Done { .. } = outcome {
             node.inner.renewals.record_renewal(self.session);
         }

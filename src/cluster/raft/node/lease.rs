@@ -3,6 +3,7 @@
 //! Querying openraft's core would serialize reads and cost two task switches each. The metrics that
 //! it publishes after every step are enough for most reads.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lictor_base::model::config::dns::STALE_AGE_MIN;
@@ -25,10 +26,18 @@ impl RaftNodeInner {
     /// another server may have served. If in doubt, this returns `false` and the caller must query
     /// openraft.
     pub(super) fn holds_lease(&self) -> bool {
+        self.lease_read_index().is_some()
+    }
+
+    /// Returns the entry that a follower must apply before a read, if this server holds the lease. No
+    /// reader of any server has seen a later one.
+    pub(super) fn lease_read_index(&self) -> Option<u64> {
         let consensus = self.consensus.load();
         let metrics = consensus.metrics_rx.borrow_watched();
-        self.metrics_show_valid_leader_lease(&consensus, &metrics)
-            && !self.is_behind_followers(&consensus)
+        let holds_lease = self.metrics_show_valid_leader_lease(&consensus, &metrics)
+            && !self.is_behind_followers(&consensus);
+        let applying = consensus.applying_index.load(Ordering::Acquire);
+        holds_lease.then(|| applying.max(*consensus.published_index.borrow()))
     }
 
     /// Returns whether a follower may already serve an entry that this leader's readers cannot see.

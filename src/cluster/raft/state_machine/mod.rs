@@ -15,6 +15,7 @@ mod log_sizes;
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
@@ -44,6 +45,8 @@ pub(in crate::raft) struct StateMachine {
     is_publishing: bool,
     /// The index of the last log entry in the catalog `View` that readers currently see.
     published_index: watch::Sender<u64>,
+    /// Advances before readers can see an entry, whereas `published_index` advances afterwards.
+    pub(in crate::raft) applying_index: Arc<AtomicU64>,
     mirror_writer: Arc<MirrorWriter>,
     saturation: SaturationMeter,
 }
@@ -73,6 +76,7 @@ impl StateMachine {
             publisher,
             is_publishing: false,
             published_index: watch::Sender::new(0),
+            applying_index: Arc::default(),
             mirror_writer,
             saturation: SaturationMeter::new("consul.raft.thread.fsm.saturation"),
         }
@@ -96,6 +100,7 @@ impl StateMachine {
     }
 
     fn apply_entry(&mut self, entry: Entry, batch: &mut ApplyBatch) -> Reply {
+        self.applying_index.store(entry.log_id.index, Ordering::Release);
         let revision = self.state.position.revision_at(entry.log_id.index);
         batch.entries += 1;
         self.state.position.applied = Some(entry.log_id);
