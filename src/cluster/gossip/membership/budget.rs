@@ -100,8 +100,8 @@ impl TrafficBudget {
             self.is_congested = true;
             self.set_rate(GOSSIP_BYTES_PER_SECOND_MIN, now);
         } else if 0 < self.failed_probes && self.probe_period / 4 < self.latest_rtt {
-            // Behind a short queue, some probes still succeed. Unlike distant members, the queue
-            // delays those too.
+            // Behind a short queue, some probes still succeed. The queue delays those too, whereas
+            // a few distant members leave most of them fast.
             self.set_rate(self.rate / 2, now);
             self.is_congested |= self.rate <= GOSSIP_BYTES_PER_SECOND_MAX / 4;
         }
