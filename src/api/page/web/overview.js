@@ -6,7 +6,7 @@ import { serverCounts, toleranceTile } from './cluster.js';
 import { h, show } from './dom.js';
 import { badge, bar, toneOf } from './health.js';
 import { card, command, count, emptyState, heading, main, number, p, prose, title } from './parts.js';
-import { flappingChecks, fromUrgent, problemList } from './problems.js';
+import { flappingChecks, fromUrgent, mergeFlapping, problemList } from './problems.js';
 import { historyLoader, timeline } from './timeline.js';
 import { trafficTile } from './traffic.js';
 
@@ -23,9 +23,9 @@ export function overview() {
     const { found, meta, cluster, self } = current;
     const ranked = found.Problems ?? fromUrgent(found.Urgent);
     const omitted = (found.ProblemCount ?? found.Services.Failing + found.Nodes.Failing) - ranked.length;
-    const problems = [...ranked, ...(found.Unchecked ? [] : flapping)];
+    const problems = mergeFlapping([...ranked, ...(found.Unchecked ? [] : flapping)]);
     if (!meta.hasLeader && !ranked.some(({ Kind }) => Kind === 'no_leader')) problems.push({ Kind: 'no_leader' });
-    const failures = problems.filter(({ Kind }) => Kind !== 'maintenance');
+    const failures = problems.filter(({ Kind, flaps }) => flaps || Kind !== 'maintenance');
     title(meta.hasLeader ? 'Overview' : 'No leader', failures.length + omitted);
     const [state, text] = headline(found, failures, meta, cluster.value);
     show(top, heading(h('span', { class: `icon ${toneOf(state)}` }, text), { summary: summary(found, self) }));

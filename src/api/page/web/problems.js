@@ -29,6 +29,7 @@ import { count, elapsed, link, prose } from './parts.js';
  * @property {number} [HealthyServers]
  * @property {number} [AffectedCount]
  * @property {Affected[]} [Affected]
+ * @property {string[]} [flaps] The descriptions of the flapping checks, from `mergeFlapping`.
  */
 
 /**
@@ -57,6 +58,24 @@ export function flappingChecks({ Summary, Changes }) {
 }
 
 /**
+ * Moves each flapping check to the row of its service or node. If there is none, its first check becomes that row.
+ * @param {Problem[]} problems
+ */
+export function mergeFlapping(problems) {
+  /** @param {Problem} problem */
+  const ownerOf = ({ Service, Node }) => (Service ? `service ${Service}` : `node ${Node}`).toLowerCase();
+  const rows = problems.filter(it => it.Kind !== 'flapping').map(it => ({ ...it }));
+  for (const [owner, checks] of Map.groupBy(problems.filter(it => it.Kind === 'flapping'), ownerOf)) {
+    const flaps = checks.map(it => it.Output ?? '');
+    // A problem with a next step is about a part of an agent, not about the health of its node.
+    const row = rows.find(it => !it.NextStep && ownerOf(it) === owner);
+    if (row) row.flaps = flaps;
+    else rows.push({ ...checks[0], flaps });
+  }
+  return rows;
+}
+
+/**
  * Sorts by kind, and keeps the server's order within each kind.
  * @param {Problem[]} problems
  */
@@ -68,14 +87,16 @@ export function problemList(problems) {
 
 /** @param {Problem} problem */
 function problemItem(problem) {
-  const { Kind, Service, Node, Check, Subject, Since } = problem;
+  const { Kind, Service, Node, Subject, Since, flaps } = problem;
   const [state, label] = KINDS.get(Kind) ?? [Kind];
   const [subject, detail] = describeProblem(problem);
+  const mark = flaps && Kind !== 'flapping' && [' ', badge('flapping')];
+  const lines = [detail, ...describeFlaps(problem)].map(line => line && h('p', { class: 'quiet' }, line));
   return h(
     'li',
-    { class: toneOf(state), 'data-key': JSON.stringify([Kind, Service || Node, Kind === 'flapping' && Check, Subject]) },
+    { class: toneOf(state), 'data-key': JSON.stringify([Kind, Service || Node, Subject]) },
     h('div', {}, badge(state, (Kind === 'maintenance' && stateOfCause(problem.Cause)) || label)),
-    h('div', {}, h('p', { class: 'subject' }, subject), h('p', { class: 'quiet' }, detail), affectedList(problem)),
+    h('div', {}, h('p', { class: 'subject' }, subject, mark), lines, affectedList(problem)),
     h('div', {}, elapsed(Since), problem.VanishedFrom ? dismissButton(Service ?? '') : null),
   );
 }
@@ -97,7 +118,7 @@ function describeProblem(problem) {
   }
   const output = Output || ['check ', h('code', {}, Check)];
   const name = Service ? link('services', Service) : link('nodes', Node);
-  if (Kind === 'flapping') return [name, prose(Output)];
+  if (Kind === 'flapping') return [name, null];
   if (problem.VanishedFrom) return [[name, h('span', {}, ' has no instances')], prose(Output)];
   if (problem.NextStep)
     return [[name, h('span', {}, ` ${problem.Subject ?? 'agent'}`)], prose(`${Output}; ${problem.NextStep}`)];
@@ -108,6 +129,13 @@ function describeProblem(problem) {
   const share = Passing === undefined ? inDnsText(InDNS ?? 0, Instances) : `${Passing} of ${Instances} passing`;
   const subject = [name, h('span', {}, ` ${share} `), problem.FailingOpen && badge('warning', 'failing open')];
   return [subject, [Node && `${ServiceID} on ${Node}: `, output]];
+}
+
+/** @param {Problem} problem */
+function describeFlaps({ flaps = [], Output }) {
+  // The row already shows the output of its own check.
+  const lines = flaps.slice(0, FLAPS_MAX).map(text => prose(text.replace(` (${Output})`, '')));
+  return [...lines, flaps.length > FLAPS_MAX && `and ${count(flaps.length - FLAPS_MAX, 'more check')}`];
 }
 
 /** @param {Problem} problem */
@@ -135,4 +163,5 @@ const KINDS = new Map([
   ['warning', ['warning']],
   ['maintenance', ['maintenance']],
 ]);
+const FLAPS_MAX = 2;
 const FLAP_WINDOW_MS = 3_600_000;
