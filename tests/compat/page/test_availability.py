@@ -33,6 +33,20 @@ class Availability(PageTest):
         self.open("dc1/services?filter=db", "%")
         self.assertIn("outage for", self.browser.run("$('.plot').ariaLabel"))
 
+    def test_small_timelines_share_the_recorded_period_and_name_it(self):
+        agent = self.start()
+        agent.put("agent/service/register", {"Name": "late"})
+        self.open("dc1/services/late", "% available")
+        self.open("dc1/services", "%")
+        box = "$(`[data-key=${arguments[0]}] .plot .passing path`).getBBox()"
+        oldest, late = (self.browser.run(f"(it => [it.x, it.x + it.width])({box})", name) for name in ("consul", "late"))
+        self.assertLess(oldest[0], 500)
+        self.assertLess(oldest[0], late[0])
+        self.assertEqual([round(oldest[1]), round(late[1])], [1000, 1000])
+        for width in 1280, 390:
+            self.browser.screen(width, 800)
+            self.assertRegex(self.browser.text(), r"Availability, last \d+ (s|min) ")
+
     def test_registration_with_a_pending_check_is_not_shown_as_an_outage(self):
         agent = self.example()
         with socket.create_server(("127.0.0.1", 0)) as silent:

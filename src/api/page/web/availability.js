@@ -17,23 +17,28 @@ import { button, card, duration, emptyState, number, prose } from './parts.js';
  */
 
 /**
- * Returns a function that renders a service's bar for the last day. Calls `onUpdate` when the bars have new data.
+ * Returns functions that render a service's bar and the period of all bars, which is the recorded part of the last day.
+ * With one period, simultaneous outages line up. Calls `onUpdate` when the bars have new data.
  * @param {() => unknown} onUpdate
- * @returns {(name: string) => unknown}
  */
 export function availabilityBars(onUpdate) {
   /** @type {Map<string, Availability>} */
   let byName = new Map();
+  let seconds = 0;
   pollHistory({ since: '24h' }, ({ value }) => {
-    byName = new Map(value?.Services.map(it => [it.Service.toLowerCase(), it]));
+    byName = new Map(value?.Services.filter(uptimeOf).map(it => [it.Service.toLowerCase(), fromFirstRecord(it)]));
+    seconds = [...byName.values()].reduce((longest, it) => Math.max(longest, secondsOf(it.Periods)), 0);
     onUpdate();
   });
-  return name => {
+  /** @param {string} name */
+  const bar = name => {
     const found = byName.get(name.toLowerCase());
     const title = found && totalsOf(found).map(([, text]) => text).join(', ');
-    const bar = found && h('span', { class: 'plot', role: 'img', 'aria-label': title, title }, layers(found, 25));
-    return h('span', { class: 'meter', 'data-volatile': '' }, bar, h('small', {}, (found && uptimeOf(found)) || '–'));
+    const plot = title && h('span', { class: 'plot', role: 'img', 'aria-label': title, title }, layers(found, 25, seconds));
+    return h('span', { class: 'meter', 'data-volatile': '' }, plot, h('small', {}, (found && uptimeOf(found)) || '–'));
   };
+  const period = () => h('span', { 'data-volatile': '' }, seconds > 0 && `, last ${formatSeconds(Math.ceil(seconds))}`);
+  return { bar, period };
 }
 
 /**
@@ -98,9 +103,8 @@ function pollHistory(params, render) {
  * Renders the legend and the plot, which is a slider over the events.
  * @type {(report: Report, index: number, select: (index: number) => void) => unknown}
  */
-function chart({ Until, Services: [{ Service, Periods }], Events }, index, select) {
-  // The plot begins with the first record.
-  const service = { Service, Periods: Periods.slice(Math.max(0, Periods.findIndex(it => it.State !== 'unknown'))) };
+function chart({ Until, Services: [requested], Events }, index, select) {
+  const service = fromFirstRecord(requested);
   const spanMs = 1000 * secondsOf(service.Periods) || 1;
   const start = Date.parse(Until) - spanMs;
   const positions = Events.map(it => Math.max(0, (WIDTH * (Date.parse(it.Time) - start)) / spanMs));
@@ -148,11 +152,12 @@ function chart({ Until, Services: [{ Service, Periods }], Events }, index, selec
  * Renders the periods as one layer per tone, which the stylesheet gives a pattern.
  * @param {Availability} service
  * @param {number} widthMin The width of a short outage, which would otherwise be invisible.
+ * @param {number} seconds The duration of the whole plot, which ends with the last period.
  */
-function layers(service, widthMin) {
-  const [scale, peak] = [WIDTH / (secondsOf(service.Periods) || 1), peakOf(service)];
+function layers(service, widthMin, seconds = secondsOf(service.Periods)) {
+  const [scale, peak] = [WIDTH / (seconds || 1), peakOf(service)];
   const paths = { passing: '', degraded: '', neutral: '', steps: '', maintenance: '', critical: '' };
-  let [x, command] = [0, 'M'];
+  let [x, command] = [(seconds - secondsOf(service.Periods)) * scale, 'M'];
   for (const { Seconds, State, InDNS, Maintenance } of service.Periods) {
     const [width, y] = [Seconds * scale, 1 - InDNS / peak];
     /** @type {(top: number, bottom: number, size?: number) => string} */
@@ -230,6 +235,11 @@ function uptimeOf({ Periods }) {
   const known = Periods.filter(it => it.State !== 'unknown');
   const share = secondsOf(known.filter(it => it.InDNS > 0)) / secondsOf(known);
   return share >= 0 && `${Math.floor(10_000 * share) / 100}%`;
+}
+
+/** @type {(service: Availability) => Availability} */
+function fromFirstRecord({ Service, Periods }) {
+  return { Service, Periods: Periods.slice(Math.max(0, Periods.findIndex(it => it.State !== 'unknown'))) };
 }
 
 /** @type {(periods: Period[]) => number} */

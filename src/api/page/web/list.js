@@ -18,6 +18,7 @@ import { button, card, count, emptyState, main, number, table } from './parts.js
  * @param {string[]} [options.states] States that have a filter button even if no item is in them.
  * @param {(item: any) => string[] | null} [options.tagsOf] Enables the tag filter.
  * @param {Record<string, (item: any) => string | number>} [options.sortKeys] The sortable columns.
+ * @param {Record<string, () => unknown>} [options.headerNotes] Follows the name of a column that is not sortable.
  * @param {(item: any) => unknown} [options.detailOf]
  * @param {(items: any[], isSearching: boolean) => any} [options.select] Replaces the items before they are filtered.
  * @returns {(items: any[] | null, meta: { isFiltered: boolean }) => Promise<void>}
@@ -164,7 +165,7 @@ function sortItems(items, options) {
 }
 
 function header(name, options, setParam) {
-  if (!options.sortKeys?.[name]) return h('th', {}, name);
+  if (!options.sortKeys?.[name]) return h('th', {}, name, options.headerNotes?.[name]?.());
   const { column = 'State', sign } = currentSort(options);
   const order = column === name && (sign > 0 ? 'ascending' : 'descending');
   const onclick = () => setParam('sort', (order === 'ascending' ? '-' : '') + name.toLowerCase());

@@ -13,16 +13,17 @@ export function services() {
   command('catalog services', '-tags');
   main.append(heading('Services'));
   let render;
-  const availabilityBar = availabilityBars(() => render?.());
+  const availability = availabilityBars(() => render?.());
   const fill = list({
     nouns: ['service'],
     columns: {
       Name: row => [link('services', row.Name), sources(row)],
       State: row => [badge(stateOf(row)), row.FailingOpen && [' ', badge('warning', 'failing open')]],
       Instances: instances,
-      'Last 24 hours': row => availabilityBar(row.Name),
+      Availability: row => availability.bar(row.Name),
       Tags: row => chips(row.Tags?.map(tagLink), TAGS_MAX),
     },
+    headerNotes: { Availability: availability.period },
     sortKeys: { Name: row => row.Name, State: rank, Instances: row => row.InstanceCount },
     keyOf: row => row.Name,
     searchText: row => [row.Name].concat(row.Tags, row.Nodes, row.ExternalSources),
