@@ -38,8 +38,8 @@ class Availability(PageTest):
         agent.put("agent/service/register", {"Name": "late"})
         self.open("dc1/services/late", "% available")
         self.open("dc1/services", "%")
-        box = "$(`[data-key=${arguments[0]}] .plot .passing path`).getBBox()"
-        oldest, late = (self.browser.run(f"(it => [it.x, it.x + it.width])({box})", name) for name in ("consul", "late"))
+        box = "(it => [it.x, it.x + it.width])($(`[data-key=${arguments[0]}] .plot .passing path`).getBBox())"
+        oldest, late = (self.browser.run(box, name) for name in ("consul", "late"))
         self.assertLess(oldest[0], 500)
         self.assertLess(oldest[0], late[0])
         self.assertEqual([round(oldest[1]), round(late[1])], [1000, 1000])
