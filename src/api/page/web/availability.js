@@ -1,6 +1,6 @@
 // Draws how many instances of a service were in DNS over time, from `catalog/history`.
 
-import { query, setQueryParam } from './address.js';
+import { agent, query, setQueryParam } from './address.js';
 import { serially, tryFetchJson } from './api.js';
 import { h, show } from './dom.js';
 import { badge, inDnsText } from './health.js';
@@ -185,7 +185,8 @@ const layer = (name, d) =>
  * @type {(report: Report, index: number, select: (index: number) => void) => unknown}
  */
 function eventList({ Events, IsTruncated }, index, select) {
-  if (Events.length === 0) return h('p', { class: 'total' }, 'No events were recorded in this period.');
+  if (Events.length === 0)
+    return h('p', { class: 'total' }, `No events ${agent.acl ? 'are visible to you' : 'were recorded'} in this period.`);
   const newest = index + ((Events.length - 1 - index) % ROWS);
   const page = Events.slice(Math.max(0, newest + 1 - ROWS), newest + 1).reverse();
   const rows = page.map((event, at) =>

@@ -3,7 +3,7 @@
 import { query, setQueryParam } from './address.js';
 import { h, show } from './dom.js';
 import { STATES, toneOf } from './health.js';
-import { button, card, count, emptyState, main, number, table } from './parts.js';
+import { button, card, count, emptyState, hiddenState, main, number, table } from './parts.js';
 
 /**
  * Appends a list to the page, and returns the function that sets its items. The URL holds the filters and the order.
@@ -58,7 +58,8 @@ export function list(options) {
     // A later call has newer items or search terms, and may have finished first.
     if (current !== renders) return;
     const found = sortItems(filterItems(items, search.value, options), options);
-    show(filters, stateOf && stateFilter(items, options, setParam), tags && tagFilter(tags, setParam));
+    const hasCounts = items.length > 0 || !isFiltered;
+    show(filters, hasCounts && stateOf && stateFilter(items, options, setParam), tags && tagFilter(tags, setParam));
     const headerOf = name => header(name, options, setParam);
     const total = [found.length < items.length && `${number(found.length)} of `, count(items.length, ...nouns)];
     const more = found.length > limit && button(`Show ${number(found.length - limit)} more`, showAll);
@@ -67,7 +68,7 @@ export function list(options) {
       found.length > 0 && table(options.columns, found.slice(0, limit), { ...options, headerOf }),
       items.length === 0 && emptyList(options, isFiltered),
       items.length > 0 && found.length === 0 && emptyState('No matches', null, button('Clear filters', clearFilters)),
-      h('p', { class: 'total' }, h('span', {}, total, isFiltered && ' visible to you'), more),
+      hasCounts && h('p', { class: 'total' }, h('span', {}, total, isFiltered && ' visible to you'), more),
     );
   }
 
@@ -87,8 +88,8 @@ export function list(options) {
 }
 
 function emptyList({ nouns, emptyHint }, isFiltered) {
-  const hint = isFiltered ? 'ACLs may hide them from your token.' : emptyHint;
-  return emptyState(`No ${nouns[1] ?? `${nouns[0]}s`}`, hint);
+  const plural = nouns[1] ?? `${nouns[0]}s`;
+  return isFiltered ? hiddenState(plural) : emptyState(`No ${plural}`, emptyHint);
 }
 
 function filterItems(items, text, { searchText, stateOf, tagsOf }) {

@@ -46,7 +46,7 @@ export function nodes() {
   const loadRoles = roleLoader();
   watch('internal/ui/node-list', {}, async (rows, meta) => {
     const addRole = await loadRoles(rows?.map(row => [row.Node, row.State]).join());
-    await fill(rows?.map(addRole), meta);
+    await fill(rows?.map(row => addRole({ ...row, isFiltered: meta.isFiltered })), meta);
   });
 }
 
@@ -78,7 +78,8 @@ function roleLoader() {
 const roleMarks = ({ isServer, isLeader }) =>
   isServer && h('span', { class: 'chips' }, h('span', { class: 'chip' }, 'server'), isLeader && leaderMark());
 
-function instances({ Services: total, InstancesInDNS: inDns, State }) {
+function instances({ Services: total, InstancesInDNS: inDns, State, isFiltered }) {
+  if (total === 0 && isFiltered) return 'no visible instances';
   if (inDns === undefined || total === 0) return count(total, 'instance');
   return h(
     'span',
@@ -111,11 +112,9 @@ export function node(name) {
   });
   const [sessions, history] = [h('div', {}), h('div', { 'data-polled': '' })];
   main.append(sessions, history);
-  const refreshHistory = historyLoader(({ Changes }) => {
-    show(
-      history,
-      card('History', timeline(Changes.filter(change => change.Node.toLowerCase() === name.toLowerCase()))),
-    );
+  const refreshHistory = historyLoader(all => {
+    const Changes = all.Changes.filter(change => change.Node.toLowerCase() === name.toLowerCase());
+    show(history, card('History', timeline({ ...all, Changes })));
   });
   const loadRoles = roleLoader();
   watchNode(name, async (found, meta) => {

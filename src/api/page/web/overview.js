@@ -8,6 +8,7 @@ import { badge, bar, toneOf } from './health.js';
 import { card, command, count, emptyState, heading, main, number, p, prose, title } from './parts.js';
 import { flappingChecks, fromUrgent, mergeFlapping, problemList } from './problems.js';
 import { historyLoader, timeline } from './timeline.js';
+import { token } from './token.js';
 import { trafficTile } from './traffic.js';
 
 export function overview() {
@@ -28,12 +29,12 @@ export function overview() {
     const failures = problems.filter(({ Kind, flaps }) => flaps || Kind !== 'maintenance');
     title(meta.hasLeader ? 'Overview' : 'No leader', failures.length + omitted);
     const [state, text] = headline(found, failures, meta, cluster.value);
-    show(top, heading(h('span', { class: `icon ${toneOf(state)}` }, text), { summary: summary(found, self) }));
+    show(top, heading(h('span', { class: `icon ${toneOf(state)}` }, text), { summary: summary(found, meta, self) }));
     show(totals, servicesTile(found, ranked), nodesTile(found), toleranceTile(cluster.value));
     tiles.hidden = false;
     const unchecked = found.Unchecked ?? [OLDER_SERVER];
     const note = unchecked.length > 0 && `Not checked: ${unchecked.join('; ')}.`;
-    const empty = found.Nodes.Total === 0 ? 'Problems are hidden' : note ? 'No problems visible' : 'No problems found';
+    const empty = found.Nodes.Total === 0 ? 'Problems cannot be checked' : note ? 'No problems visible' : 'No problems found';
     show(
       body,
       card(
@@ -55,7 +56,7 @@ export function overview() {
 
   const refreshHistory = historyLoader(value => {
     flapping = flappingChecks(value);
-    show(history, card('Recent changes', timeline(value.Changes)));
+    show(history, card('Recent changes', timeline(value)));
     if (current) render();
   });
   watch('internal/ui/overview', {}, async (found, meta) => {
@@ -85,16 +86,17 @@ function headline(found, failures, { hasLeader, isFiltered }, cluster) {
   if (total('no_tolerance') > 0 || (cluster && serverCounts(cluster).failed > 0))
     return ['degraded', 'The servers need attention'];
   if (failures.length > 0) return ['warning', `${count(failures.length, 'warning needs', 'warnings need')} attention`];
-  if (isFiltered && found.Nodes.Total === 0) return ['unknown', 'Log in to see the cluster status'];
+  if (isFiltered && found.Nodes.Total === 0)
+    return ['unknown', token() ? 'Your token cannot read the cluster status' : 'Log in to see the cluster status'];
+  if (found.Nodes.Total === 0) return ['unknown', 'The cluster status is unknown'];
   if (isFiltered || found.Unchecked?.length > 0) return ['healthy', 'Everything visible to you is healthy'];
   return ['healthy', cluster ? 'Everything is healthy' : 'Services and nodes are healthy'];
 }
 
-function summary({ Services, Instances, Nodes }, self) {
+function summary({ Services, Instances, Nodes }, { isFiltered }, self) {
   const totals = `${count(Services.Total, 'service')} with ${count(Instances.Total, 'instance')}`;
-  return (
-    Nodes.Total > 0 && `${totals} on ${count(Nodes.Total, 'node')}${self ? `, seen from ${self.Config.NodeName}` : ''}`
-  );
+  const origin = self && `, seen from ${self.Config.NodeName}`;
+  return Nodes.Total > 0 && [isFiltered && 'Visible to you: ', `${totals} on ${count(Nodes.Total, 'node')}`, origin];
 }
 
 /** A large number that links to the list of the items in this state. */
@@ -107,13 +109,14 @@ function figure(section, state, value, status = state) {
 }
 
 function tile(section, caption, figures, counts, note) {
+  // Every cluster has a node and the service `consul`, so a total of zero means that they are not visible.
+  const isKnown = Object.values(counts).some(Boolean);
   return h(
     'section',
     { class: 'tile' },
     h('h2', {}, h('a', { href: href(section) }, caption)),
-    h('div', { class: 'figures' }, figures),
-    bar(counts),
-    h('small', {}, note),
+    isKnown ? [h('div', { class: 'figures' }, figures), bar(counts)] : p(h('strong', {}, '–')),
+    h('small', {}, isKnown ? note : 'Status unknown'),
   );
 }
 

@@ -41,6 +41,9 @@ export function emptyState(text, hint, action) {
   return h('div', { class: 'empty' }, h('b', {}, text), hint && p(hint), action);
 }
 
+/** The empty state of a result that ACLs may have filtered. */
+export const hiddenState = plural => emptyState(`No ${plural} are visible to you`, 'ACLs may hide them.');
+
 /** Renders strings or links as chips. Returns null for an empty list. */
 export function chips(items, limit = Infinity) {
   if (!items?.length) return null;

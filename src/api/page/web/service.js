@@ -82,11 +82,12 @@ export function service(name, chosen) {
       await serviceAction(name, instances),
       vanished && dismissButton(name),
     ];
-    const marks = losses.length > 0 ? badge(rows.some(isInDns) ? 'degraded' : 'down') : stateBadges(rows, isUncertain);
-    show(top, heading(name, { parent, marks, summary: summary(rows, lookups.SRV), actions }), losses, caveats);
+    const marks = losses.length > 0 ? badge(rows.some(isAvailable) ? 'degraded' : 'down') : stateBadges(rows, isUncertain);
+    show(top, heading(name, { parent, marks, summary: summary(rows, lookups.SRV, meta), actions }), losses, caveats);
     show(dns, rows.length > 0 && h('div', { class: 'columns' }, namesCard(name, rows), answerCard(lookups)));
     await fill(rows, meta);
-    consumersCard(name, !rows.some(isInDns)).then(content => show(consumers, content));
+    const isDown = rows.length > 0 ? !rows.some(isAvailable) : !meta.isFiltered;
+    consumersCard(name, isDown).then(content => show(consumers, content));
   });
 }
 
@@ -137,6 +138,12 @@ const keyOf = ({ Node, Service }) => JSON.stringify([Node.Node, Service.ID]);
 const isInDns = row => row.dns?.verdict === 'told';
 
 /**
+ * The DNS verdict needs `agent:read`. Without it, the checks decide.
+ * @param {Row} row
+ */
+const isAvailable = row => (row.dns ? isInDns(row) : row.Checks.every(it => it.Status !== 'critical'));
+
+/**
  * Adds each instance's DNS verdict. The queries use TCP, so that no record is omitted for lack of space.
  * @param {Instance[]} instances
  * @param {string} name
@@ -162,12 +169,14 @@ async function explain(instances, name) {
 /**
  * @param {Row[]} rows
  * @param {Lookup} lookup
+ * @param {{ isFiltered: boolean }} meta
  */
-function summary(rows, { value, reason }) {
+function summary(rows, { value, reason }, { isFiltered }) {
   if (!value) return ['The DNS status is unknown. ', reason];
+  const none = `No ${isFiltered ? 'visible ' : ''}instances are in DNS. `;
   // DNS reads a name with a dot as a tag of another service.
   if (!rows.some(row => row.dns))
-    return ['No instances are in DNS. ', value.names.map(it => prose(`Looked up as ${it.meaning}: ${it.outcome}.`))];
+    return [none, value.names.map(it => prose(`Looked up as ${it.meaning}: ${it.outcome}.`))];
   const total = rows.filter(isInDns).length;
   return `${total} of ${count(rows.length, 'instance')} ${total === 1 || rows.length === 1 ? 'is' : 'are'} in DNS.`;
 }
@@ -178,8 +187,6 @@ function stateBadges(rows, isUncertain = false) {
   const states = rows.map(row => worstOf(row.Checks));
   const active = rows.filter((_, at) => ['critical', 'warning', 'passing'].includes(states[at]));
   const critical = active.filter(row => worstOf(row.Checks) === 'critical');
-  /** @param {Row} row */
-  const isAvailable = row => (row.dns ? isInDns(row) : !critical.includes(row));
   if (critical.some(isInDns)) return [badge('degraded'), badge('warning', 'failing open')];
   if (active.length > 0 && !active.some(isAvailable)) return badge('down');
   if (states.every(it => ['held', 'waiting'].includes(it))) return badge('down');

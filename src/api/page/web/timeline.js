@@ -4,7 +4,7 @@ import { isRemote } from './address.js';
 import { pause, serially, tryFetchJson } from './api.js';
 import { h } from './dom.js';
 import { badge } from './health.js';
-import { clockTime, count, emptyState, link } from './parts.js';
+import { clockTime, count, emptyState, hiddenState, link, time } from './parts.js';
 
 /**
  * @typedef {object} Change
@@ -15,37 +15,46 @@ import { clockTime, count, emptyState, link } from './parts.js';
  * @property {string} ID
  * @property {string} State
  * @property {string} Output
- * @typedef {{ Changes: Change[], Summary: { Flaps: boolean, Last: string, Text: string }[] }} History
+ * @typedef {object} History
+ * @property {Change[]} Changes
+ * @property {{ Flaps: boolean, Last: string, Text: string }[]} Summary
+ * @property {string | null} KnownSince Set if the history covers less than 24 hours.
+ * @property {boolean} isFiltered Whether ACLs may hide a part of the page.
  */
 
 /**
  * Returns a function to call after each response of the page's blocking query. It loads the history in the background,
  * because that involves all servers, and some may be unreachable. `render` is not called if there is no history.
  * @param {(history: History) => void} render
- * @returns {(meta: { isChanged: boolean }) => void}
+ * @returns {(meta: { isChanged: boolean, isFiltered: boolean }) => void}
  */
 export function historyLoader(render) {
+  let isFiltered = false;
   const load = serially(async () => {
     const { value } = isRemote ? {} : await tryFetchJson('agent/history');
-    if (value) render(value);
+    if (value) render({ ...value, isFiltered });
     await pause(INTERVAL_MS + INTERVAL_PER_CHANGE_MS * (value?.Changes.length ?? 0));
   });
-  return ({ isChanged }) => {
+  return meta => {
+    isFiltered = meta.isFiltered;
     load();
     // The history lags behind the catalog, so a change needs a second load.
-    if (isChanged) setTimeout(load, INTERVAL_MS);
+    if (meta.isChanged) setTimeout(load, INTERVAL_MS);
   };
 }
 
 /**
  * Renders the latest changes, newest first. Consecutive registrations are counted in one line.
- * @param {Change[]} changes
+ * @param {History} history
  */
-export function timeline(changes) {
-  if (changes.length === 0) return emptyState('No changes in the last 24 hours');
+export function timeline({ Changes, KnownSince, isFiltered }) {
+  if (Changes.length === 0) {
+    if (isFiltered) return hiddenState('changes');
+    return emptyState(KnownSince ? ['No changes since ', time(KnownSince)] : 'No changes in the last 24 hours');
+  }
   /** @type {Change[][]} */
   const groups = [];
-  for (const change of changes.toReversed()) {
+  for (const change of Changes.toReversed()) {
     const group = groups.at(-1);
     if (group && isRoutine(change) && group[0].State === change.State) group.push(change);
     else groups.push([change]);
