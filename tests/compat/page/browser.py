@@ -33,7 +33,7 @@ TEXT_WITHOUT_HISTORY = """[...document.querySelectorAll('[data-polled]')].reduce
 # ages, replication figures, the query rate and toasts. Unless the argument is true, also omits the history, which is
 # polled and so lags behind the rest.
 SNAPSHOT = """[document.title, ...(function lines(node, indent, omitted) {
-  if (node instanceof Text) return [indent + JSON.stringify(node.data.replace(/<?\\d+ min/, 'AGE'))];
+  if (node instanceof Text) return [indent + JSON.stringify(node.data.replace(/<?\\d+ (min|m?s)\\b/, 'AGE'))];
   const attributes = [...node.attributes].filter(it => it.name !== 'open').map(it => `${it.name}="${it.value}"`);
   const children = (node.matches(omitted) ? [] : [...node.childNodes]).flatMap(it => lines(it, indent + '  ', omitted));
   return [indent + [node.localName, ...attributes.sort()].join(' '), ...children];
