@@ -146,6 +146,14 @@ fn haproxy_keeps_all_instances_of_a_service() {
 }
 
 #[test]
+fn proxies_follow_priorities_and_weights() {
+    require_program("haproxy", "haproxy");
+    require_program("nginx", "nginx-light");
+    require_program("ip", "iproute2");
+    cluster::run_python("tests/compat/haproxy", &["test_selection.py"]);
+}
+
+#[test]
 fn dig_and_drill_parse_agent_responses() {
     require_program("drill", "ldnsutils");
     check_transcripts("dig", |case| {

@@ -130,8 +130,10 @@ class Recipes(Place):
             clients[name] = functools.partial(request, ip, f"/{name}")
         return clients
 
-    def haproxy_command(self, ip):
-        recipe = manual("integrations", "server-template").replace("bind :80", f"bind {ip}:80")
+    def haproxy_command(self, ip, last_line=None):
+        recipe = manual("integrations", "listen web").replace("bind :80", f"bind {ip}:80")
+        if last_line:
+            recipe = "".join([*recipe.splitlines(keepends=True)[:-1], last_line])
         return "haproxy", "-db", "-n", "100", "-f", self.write("haproxy.cfg", recipe)
 
     def nginx_command(self, program, part, ip):
@@ -269,4 +271,5 @@ def main():
     unittest.main()
 
 
-main()
+if __name__ == "__main__":
+    main()
