@@ -39,9 +39,9 @@ def wait_until(what, condition):
 
 
 def find_block(part, *pages):
-    """Returns the only shell block in these pages of the manual that contains `part`."""
+    """Returns the only shell or unit block in these pages of the manual that contains `part`."""
     text = "".join(page.read_text() for page in pages)
-    (block,) = [block for block in re.findall(r"```sh\n(.*?)```", text, re.S) if part in block]
+    (block,) = [block for block in re.findall(r"```(?:sh|ini)\n(.*?)```", text, re.S) if part in block]
     return block
 
 
