@@ -1,5 +1,5 @@
-//! Runs the Python tests in this directory. They set up secondaries, dynamic update clients and
-//! encrypted DNS clients as the manual describes.
+//! Runs the Python tests in this directory. They set up resolvers, secondaries, dynamic update
+//! clients and encrypted DNS clients as the manual describes.
 
 use crate::cluster::run_python_with;
 use crate::program::require_program;
@@ -17,6 +17,14 @@ fn secondaries_track_catalog_and_survive_primary_loss() {
     run_python_tests(
         "test_secondaries.py",
         &[("named", "bind9"), ("knotd", "knot"), ("nsd", "nsd"), ("unbound", "unbound")],
+    );
+}
+
+#[test]
+fn resolvers_forward_own_names_and_recover_from_an_outage() {
+    run_python_tests(
+        "test_resolvers.py",
+        &[("dnsmasq", "dnsmasq-base"), ("named", "bind9"), ("unbound", "unbound")],
     );
 }
 

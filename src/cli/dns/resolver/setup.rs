@@ -139,15 +139,22 @@ impl ResolverKind {
         match self {
             Self::SystemdResolved => format!("[Resolve]\nDNS={address}\nDomains=~{domain}"),
             Self::Dnsmasq => format!("server=/{domain}/{ip}#{port}"),
+            // unbound 1.17 probes a server only if its timeout has reached 12 s, so a lower
+            // `infra-cache-max-rtt` blocks the agent for 15 minutes. A short `infra-host-ttl` would
+            // slow down every zone that has a dead name server.
             Self::Unbound => format!(
                 r#"server:
     do-not-query-localhost: no
     # The root is signed, and says that there is no such domain.
     domain-insecure: "{domain}"
-
+    # Retry soon after an outage of the agent. Omit both lines before unbound 1.16.2.
+    infra-keep-probing: yes
+    infra-cache-max-rtt: 12000
+{}
 stub-zone:
     name: "{domain}"
-    stub-addr: {ip}@{port}"#
+    stub-addr: {ip}@{port}"#,
+                unbound_local_zone_line(domain)
             ),
             Self::Bind => format!(
                 r#"zone "{domain}" {{
@@ -192,6 +199,17 @@ stub-zone:
 
     pub(super) fn restart_hint(self) -> String {
         format!("# Then run: systemctl restart {}", self.program_name())
+    }
+}
+
+/// Returns the line that stops unbound from answering for a special-use domain itself (RFC 6761
+/// §6.2, RFC 8375), or an empty string for any other domain.
+fn unbound_local_zone_line(domain: &str) -> String {
+    let dotted = format!(".{domain}");
+    if [".test", ".home.arpa"].iter().any(|suffix| dotted.ends_with(suffix)) {
+        format!("    local-zone: \"{domain}\" transparent\n")
+    } else {
+        String::new()
     }
 }
 
