@@ -10,7 +10,8 @@ use lictor_base::model::time::{GoDuration, Now};
 use crate::DefinitionSource;
 use crate::schedule::{CheckSchedule, ProbeLane, QueueId, SlotSource};
 
-/// The script checks or the network checks of one source that are overdue for lack of a slot.
+/// Counts the checks that are overdue because too many others are running. Each source of definitions
+/// has one count for its script checks, and one for its network checks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LateChecks<S = DefinitionSource> {
     pub source: S,

@@ -131,14 +131,14 @@ impl PoolJoiner {
             } else {
                 tracing::debug!(reason, "cannot join {entries} yet");
             }
-            let retry_at = Instant::now() + delays.next_delay() + self.crowd_delay();
+            let retry_at = Instant::now() + delays.next_delay() + self.jitter_for_pool_size();
             tokio::time::sleep_until(deadline.map_or(retry_at, |it| it.min(retry_at))).await;
         }
     }
 
     /// Returns a random delay that keeps the join attempts of a whole pool at a constant rate. Each
     /// attempt sends the member list, and gossip spreads the success of any one of them.
-    fn crowd_delay(&self) -> Duration {
+    fn jitter_for_pool_size(&self) -> Duration {
         let members = self.pool.members();
         let alive = members.iter().filter(|it| it.status == MemberStatus::Alive);
         let spread: Duration = alive.skip(SMALL_POOL_MAX).map(|_| DELAY_PER_MEMBER).sum();
@@ -153,7 +153,7 @@ impl PoolJoiner {
         let entries = self.settings.retry_join_entries().join(", ");
         let mut delays = backoff_delays(self.settings.retry_interval);
         while !self.pool.has_other_servers() {
-            sleep(self.crowd_delay()).await;
+            sleep(self.jitter_for_pool_size()).await;
             if !self.pool.has_other_servers()
                 && let Err(reason) = self.try_join(discovery).await
             {

@@ -126,13 +126,13 @@ impl CertificateIssuer {
         })
     }
 
-    /// Uses the join token, and returns the secrets that the new machine needs.
+    /// Consumes one use of the join token, and returns the new machine's gossip keys and agent token.
     async fn enrol(&self, enrolment: Enrolment) -> Result<Membership, CertificateError> {
         if uuid::Uuid::try_parse(&enrolment.node_id).is_err() {
             return Err(refused("the node ID is not a UUID"));
         }
-        // Check first, so that strangers cannot write to the Raft log. The barrier ensures that
-        // this server knows a token that was just created.
+        // Validate the token before proposing, so that an invalid one adds nothing to the Raft log.
+        // The barrier ensures that this server knows a token that was just created.
         self.proposer.read_barrier(ReadConsistency::Lease).await.map_err(unavailable)?;
         self.reader.load().check_enrolment(&enrolment, clock::now()).map_err(refused)?;
         let (node, is_server) = (enrolment.node.clone(), enrolment.is_server);

@@ -73,7 +73,8 @@ impl CachedRead {
                     backoff.reset();
                     wait = REFRESH_WAIT;
                     if !is_confirmed {
-                        // The server may be shutting down.
+                        // A server that shuts down also ends the query without a new index. A short
+                        // query shows whether it is still there.
                         wait = CONFIRMATION_WAIT;
                         sleep(RETRY_DELAY_MIN).await;
                     }

@@ -96,10 +96,10 @@ pub(super) struct TemplateUpdateFlags {
     #[arg(long, value_name = "FILE", conflicts_with_all = NON_APPENDING_FLAGS)]
     append_templated_policy_file: Option<String>,
     /// Policy template that replaces all existing templated policies
-    #[arg(long, value_name = "TEMPLATE", group = "template", conflicts_with_all = ATTACHING_FLAGS)]
+    #[arg(long, value_name = "TEMPLATE", group = "template", conflicts_with_all = TEMPLATED_POLICY_FLAGS)]
     replace_templated_policy: Option<String>,
     /// File with templated policies that replace all existing ones
-    #[arg(long, value_name = "FILE", conflicts_with_all = ATTACHING_FLAGS)]
+    #[arg(long, value_name = "FILE", conflicts_with_all = TEMPLATED_POLICY_FLAGS)]
     replace_templated_policy_file: Option<String>,
 }
 
@@ -262,7 +262,7 @@ impl Grant for TemplatedPolicy {
     }
 }
 
-const ATTACHING_FLAGS: [&str; 2] = ["templated_policy", "templated_policy_file"];
+const TEMPLATED_POLICY_FLAGS: [&str; 2] = ["templated_policy", "templated_policy_file"];
 
 const NON_APPENDING_FLAGS: [&str; 4] = [
     "templated_policy",

@@ -192,7 +192,7 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
     ) -> PeerResult<AppendResult<TypeConfig>> {
         let committed = request.leader_commit.map_or(0, |id| id.index);
         if let Some(pauses) = &mut self.pauses
-            && !pauses.admit(committed, self.network.timing)
+            && !pauses.should_send(committed, self.network.timing)
         {
             let message = "heartbeats are paused, because this leader has no quorum";
             return Err(RPCError::Unreachable(Unreachable::from_string(message)));

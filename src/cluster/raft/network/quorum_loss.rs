@@ -34,7 +34,7 @@ impl HeartbeatPauses {
     }
 
     /// Returns whether to send a heartbeat that announces `commit_index`.
-    pub(super) fn admit(&mut self, commit_index: u64, timing: RaftTiming) -> bool {
+    pub(super) fn should_send(&mut self, commit_index: u64, timing: RaftTiming) -> bool {
         // A commit shows that the quorum is back, even if its replies were too late to renew the lease.
         if self.commit_index < commit_index {
             (self.commit_index, self.last_progress) = (commit_index, Instant::now());
