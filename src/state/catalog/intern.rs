@@ -11,10 +11,8 @@ impl Catalog {
     /// service, or else of the preceding one. Only identical strings are shared, so letter case is
     /// preserved.
     pub(in crate::catalog) fn intern_service_strings(&self, service: &mut Service) {
-        let preceding = || self.services.get_prev(&service.name).map(|(_, entry)| entry);
-        let Some(service_entry) = self.services.get(&service.name).or_else(preceding) else {
-            return;
-        };
+        // This is the service itself if it exists.
+        let Some((_, service_entry)) = self.services.get_prev(&service.name) else { return };
         if service_entry.name.as_str() == service.name.as_str() {
             service.name = service_entry.name.clone();
         }

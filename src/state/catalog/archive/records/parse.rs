@@ -83,13 +83,13 @@ pub(super) fn read_record(
 }
 
 fn read_msgpack_value(source: &mut dyn BufRead) -> io::Result<Value> {
+    let buffered = source.fill_buf()?;
     // The byte 0xc1 is invalid in MessagePack, but `rmpv` would decode it as nil instead of
     // failing.
-    if source.fill_buf()?.first() == Some(&MSGPACK_RESERVED_BYTE) {
+    if buffered.first() == Some(&MSGPACK_RESERVED_BYTE) {
         return Err(io::Error::other("invalid first byte"));
     }
     // Most records are in the buffer as a whole, and a slice is much faster to read.
-    let buffered = source.fill_buf()?;
     let mut rest = buffered.take(SNAPSHOT_RECORD_BYTES_MAX);
     if let Ok(value) = rmpv::decode::read_value_with_max_depth(&mut rest, DEPTH_MAX) {
         let length = buffered.len() - rest.get_ref().len();
