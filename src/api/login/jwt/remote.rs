@@ -141,9 +141,15 @@ impl KeySource {
 
     async fn fetch_jwks(&self, url: &str) -> Result<Vec<JwtPublicKey>, FetchError> {
         let set = self.fetch_json(url).await?;
-        let keys = set.get("keys").and_then(Value::as_array).ok_or("it has no `keys`")?;
-        let keys: Vec<JwtPublicKey> = keys.iter().filter_map(JwtPublicKey::from_jwk).collect();
-        if keys.is_empty() {
+        let listed = match set.get("keys") {
+            Some(Value::Array(listed)) => listed.as_slice(),
+            // Go serializes an empty list like this.
+            Some(Value::Null) => &[],
+            _ => return Err("it has no `keys`".into()),
+        };
+        let keys: Vec<JwtPublicKey> = listed.iter().filter_map(JwtPublicKey::from_jwk).collect();
+        // A provider may have no keys yet, as Nomad has none just after its first election.
+        if keys.is_empty() && !listed.is_empty() {
             return Err("the key set contains no supported signing key".into());
         }
         Ok(keys)

@@ -250,3 +250,21 @@ async fn kubernetes_token_review_identifies_the_account() {
         "failed to parse and validate JWT: compact JWS format must have three parts"
     );
 }
+
+#[tokio::test]
+async fn key_set_may_be_empty_at_first_but_not_unusable() {
+    let (idp, signer) = (FakeProvider::start().await, JwtSigner::new());
+    let settings = json!({ "JWKSURL": format!("{}/k", idp.url), "JWKSCACert": idp.pem });
+    let token = signer.sign(&json!({ "alg": "ES256" }), &json!({ "exp": NOW + 60, "iat": NOW }));
+    for (keys, expected) in [
+        (json!([]), "error verifying token"),
+        (Value::Null, "error verifying token"),
+        (json!([{ "kty": "oct" }]), "error checking JWKSURL"),
+    ] {
+        let verifier = LoginVerifier::new("jwt", &settings.to_string()).unwrap();
+        idp.set_response("/k", json!({ "keys": keys }));
+        assert!(login_outcome(&verifier, &token, NOW).await.starts_with(expected), "{keys}");
+        idp.set_response("/k", json!({ "keys": [signer.to_jwk("1")] }));
+        assert_eq!(login_outcome(&verifier, &token, NOW + 10).await, r#"{"value":{},"list":{}}"#);
+    }
+}
