@@ -127,6 +127,12 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
              `-prefix {prefix}/`?"
         ));
     }
+    if let Some((key, ..)) = decoded.iter().find(|(key, ..)| key.starts_with('/')) {
+        output.print_diagnostic(&format!(
+            "warning: keys such as {key:?} begin with a slash, which `kv get` and most clients drop, \
+             so they will not find these keys; remove the slashes and import again"
+        ));
+    }
     let client = AgentClient::new(&flags.client, output)?;
     if import_atomically(&client, &decoded)? {
         return decoded
