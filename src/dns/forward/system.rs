@@ -44,6 +44,21 @@ pub(in crate::forward) fn recursor_addresses(
     Ok(RecursorAddresses { system: context.system_resolvers, addresses })
 }
 
+/// Returns whether the system has name servers, and all of them are among `listeners`.
+pub(in crate::forward) fn is_only_name_server(
+    listeners: &[SocketAddr],
+    options: &ForwarderOptions,
+) -> bool {
+    let context = ResolverContext {
+        system_resolvers: read_system_resolvers(options),
+        hosts: HostAddresses::new(),
+        listeners: listeners.to_vec(),
+        local_ips: interface_addresses(),
+    };
+    let servers = &context.system_resolvers;
+    !servers.is_empty() && servers.iter().all(|it| context.is_own_listener(*it))
+}
+
 /// Returns the name servers in `resolv.conf`, or none if it is unreadable. The stub of
 /// systemd-resolved is replaced by the servers behind it: once it forwards the agent's domain to the
 /// agent, it sends the agent all other names too.

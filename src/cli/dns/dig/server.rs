@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use crate::api::agent::AgentSelf;
 use crate::client::{AgentClient, ApiRequest};
 use crate::dns::dig::Flags;
+use crate::dns::resolver::probe_for_agent;
 use crate::error::CliError;
 use crate::output::Output;
 
@@ -22,11 +23,14 @@ pub(crate) fn configured_dns_address(flag: Option<&str>) -> Option<String> {
     text.filter(|text| !text.is_empty())
 }
 
-/// Returns the agent's DNS address. Falls back to the default port if the agent's HTTP API is
-/// unavailable or requires a token.
+/// Returns the agent's DNS address. Probes the usual ports if the agent's HTTP API requires a token,
+/// and assumes the default port if the API is unavailable.
 pub(crate) fn discover_agent_dns_address(client: &AgentClient) -> Result<SocketAddr, CliError> {
     let host = client.host().unwrap_or("127.0.0.1");
     let found = client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self"));
+    if let Err(CliError::HttpStatus { code: 403, .. }) = found {
+        return resolve_address(host, DNS_PORT).map(probe_for_agent);
+    }
     let Some(addresses) = found.ok().and_then(|agent| agent.debug_config.dns_addrs) else {
         return resolve_address(host, DNS_PORT);
     };

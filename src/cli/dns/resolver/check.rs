@@ -2,14 +2,16 @@
 //! for the first broken one.
 
 use std::io::ErrorKind;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::config::forward::DNS_PORT;
 use lictor_base::util::terminal::quote_for_shell;
 
 use crate::dns::resolver::docker::DockerEngine;
-use crate::dns::resolver::lookup::{self, AddressLookupResult, LOCALHOST, RESOLVED_STUB};
+use crate::dns::resolver::lookup::{
+    self, AddressLookupResult, LOCALHOST, RESOLVED_STUB, is_local_address,
+};
 use crate::dns::resolver::nsswitch::NssHostSources;
 use crate::dns::resolver::resolv_conf::ResolvConf;
 use crate::dns::resolver::setup::{BIND_RECORD_LIMIT_REMEDY, BIND_RECORDS_MAX, ResolverKind};
@@ -158,7 +160,7 @@ impl<'a> ResolutionTrace<'a> {
                 return warning(&text);
             }
             Some(ResolutionHop::broken("docker", text, DOCKER_REMEDY.to_owned()))
-        } else if lookup::query_addresses(server, "example.com") == refused {
+        } else if lookup::query_addresses(server, OTHER_NAME) == refused {
             let text = format!("{text}, but refuses external names; set `recursors`");
             Some(ResolutionHop::warning("docker", text))
         } else {
@@ -263,8 +265,20 @@ impl<'a> ResolutionTrace<'a> {
             return hops;
         }
         hops.push(ResolutionHop::passed("resolv.conf", text));
+        hops.extend(self.check_other_names(&servers));
         hops.extend((server != self.agent.address).then(|| self.check_resolver(server, &found)));
         hops
+    }
+
+    /// Warns if all name servers are agents, and none resolves names outside its domain.
+    fn check_other_names(&self, servers: &[SocketAddr]) -> Option<ResolutionHop> {
+        let is_agent = |it: &SocketAddr| *it == self.agent.address || lookup::is_agent(*it);
+        let fails =
+            |it: &SocketAddr| !lookup::query_addresses(*it, OTHER_NAME).is_conclusive_answer();
+        (servers.iter().all(is_agent) && servers.iter().all(fails)).then(|| {
+            let text = "names only the agent, which resolves no other domain; it needs working `recursors`";
+            ResolutionHop::warning("resolv.conf", text.to_owned())
+        })
     }
 
     fn check_resolver(&self, server: SocketAddr, found: &AddressLookupResult) -> ResolutionHop {
@@ -389,14 +403,11 @@ impl<'a> ResolutionTrace<'a> {
     }
 }
 
-/// Returns whether a DNS server's IP address belongs to this machine, by trying to bind it.
-fn is_local_address(server: SocketAddr) -> bool {
-    UdpSocket::bind((server.ip(), 0)).is_ok()
-}
-
 /// When the agent is queried repeatedly to collect all addresses of a name, stop after this many
 /// consecutive answers without a new address.
 const REPEAT_ANSWERS_MAX: usize = 500;
+
+const OTHER_NAME: &str = "example.com";
 
 const LIBC_REMEDY: &str = "\
 # DNS has the answer, but the C library does not pass it on. The usual causes:

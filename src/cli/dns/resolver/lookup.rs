@@ -2,7 +2,7 @@
 //! server.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::process::Command;
 use std::{fmt, io};
 
@@ -123,6 +123,22 @@ pub(super) fn identify_resolver_software(server: SocketAddr) -> Option<ResolverK
         "lictor" => Some(ResolverKind::Direct),
         _ => None,
     }
+}
+
+pub(super) fn is_agent(server: SocketAddr) -> bool {
+    matches!(identify_resolver_software(server), Some(ResolverKind::Direct))
+}
+
+/// Returns whether a DNS server's IP address belongs to this machine, by trying to bind it.
+pub(super) fn is_local_address(server: SocketAddr) -> bool {
+    UdpSocket::bind((server.ip(), 0)).is_ok()
+}
+
+/// Returns whether the host reports that nothing listens on the port.
+pub(super) fn is_closed(server: SocketAddr) -> bool {
+    let options = QueryOptions { class: CLASS_CHAOS, ..QueryOptions::default() };
+    send_dns_query(server, "version.bind", "TXT", &options)
+        .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 fn query_with_options(

@@ -24,11 +24,13 @@ mod lookup;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use clap::{Args, Subcommand};
+use lictor_base::model::config::forward::DNS_PORT;
 use lictor_config::{Config, ConfigSources};
 
 use crate::api::agent::AgentSelf;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::dns::dig::server;
+use crate::dns::resolver::resolv_conf::ResolvConf;
 use crate::dns::resolver::setup::SetupTarget;
 use crate::error::CliError;
 use crate::output::Output;
@@ -141,6 +143,21 @@ impl AgentDns {
         let address = SocketAddr::new(ip, config.ports.dns.filter(|port| *port != 0)?);
         Some(Self { address, domain: parse_host_name(config.domain.as_str()).ok()? })
     }
+}
+
+/// Finds an agent that does not reveal its settings. If its `default` address is closed, tries port 53
+/// of that host and, for this machine, of the local name servers.
+pub(super) fn probe_for_agent(default: SocketAddr) -> SocketAddr {
+    if !lookup::is_closed(default) {
+        return default;
+    }
+    let mut candidates = vec![SocketAddr::new(default.ip(), DNS_PORT)];
+    if lookup::is_local_address(default) {
+        let text = read_libc_config_file("/etc/resolv.conf").unwrap_or_default();
+        let servers = ResolvConf::parse(&text).servers.into_iter();
+        candidates.extend(servers.filter(|it| lookup::is_local_address(*it)));
+    }
+    candidates.into_iter().find(|it| lookup::is_agent(*it)).unwrap_or(default)
 }
 
 /// Loads the files of the Debian package's agent, in whichever role they are valid. Unlike the HTTP

@@ -70,7 +70,7 @@ pub(in crate::forward) fn resolve_recursors(
 
 impl ResolverContext {
     /// Returns whether a query sent to `address` would reach this agent.
-    fn is_own_listener(&self, address: SocketAddr) -> bool {
+    pub(in crate::forward) fn is_own_listener(&self, address: SocketAddr) -> bool {
         let ip = address.ip().to_canonical();
         let is_local = ip.is_loopback() || ip.is_unspecified() || self.local_ips.contains(&ip);
         self.listeners.iter().any(|listener| {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use hickory_proto::rr::Name;
-use lictor_base::model::config::forward::{ForwardConfig, Recursor};
+use lictor_base::model::config::forward::{DNS_PORT, ForwardConfig, Recursor};
 use lictor_base::model::limits::FORWARD_CACHE_BYTES_MAX;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::TaskSupervisor;
@@ -147,7 +147,8 @@ impl Forwarder {
         self.shared.update_problem();
     }
 
-    /// Returns a message that names the recursors that keep failing while another one works.
+    /// Returns a message that names the recursors that keep failing while another one works, or
+    /// says that the machine needs recursors.
     #[must_use]
     pub fn notice(&self) -> Option<String> {
         lock(&self.shared.notice).clone()
@@ -317,6 +318,11 @@ impl ForwarderInner {
         let is_raised = problem.is_some();
         problems.set(ProblemSource::Recursors, problem);
         let notice = health::describe_failing_recursors(&defects).filter(|_| !is_raised);
+        let notice = notice.or_else(|| {
+            (self.may_need_recursors()
+                && system::is_only_name_server(&self.listeners, &self.options))
+            .then(|| MISSING_RECURSORS_NOTICE.to_owned())
+        });
         if std::mem::replace(&mut *lock(&self.notice), notice.clone()) != notice
             && let Some(notice) = notice
         {
@@ -325,9 +331,19 @@ impl ForwarderInner {
         is_raised
     }
 
-    /// Waits until the system's name servers differ from those in use. Never returns, and does not
-    /// poll, unless `system` is configured.
+    /// Returns whether the agent has no recursors, and listens where `resolv.conf` can name it.
+    fn may_need_recursors(&self) -> bool {
+        self.upstreams.load().config.recursors.is_empty()
+            && self.listeners.iter().any(|it| it.port() == DNS_PORT)
+    }
+
+    /// Waits until the system's name servers differ from those in use. Never returns unless `system`
+    /// is configured. Without recursors, it keeps the notice about them current instead.
     pub(in crate::forward) async fn wait_for_system_change(&self) {
+        while self.may_need_recursors() {
+            sleep(SYSTEM_POLL_INTERVAL).await;
+            self.update_problem();
+        }
         while self.upstreams.load().config.recursors.contains(&Recursor::System) {
             sleep(SYSTEM_POLL_INTERVAL).await;
             if system::read_system_resolvers(&self.options) != self.upstreams.load().system {
@@ -400,6 +416,9 @@ const RETRY_WAIT_DIVISOR: u32 = 18;
 
 /// How often the system's name servers are read while `system` is configured.
 const SYSTEM_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+const MISSING_RECURSORS_NOTICE: &str = "This agent is the machine's only name server and has no \
+    `recursors`, so no other name resolves; set `recursors` and run `lictor reload`";
 
 #[cfg(test)]
 mod tests;
