@@ -305,6 +305,11 @@ async fn resolve_token_and_parse_call(
     head: &Parts,
     caller: HttpCaller,
 ) -> Result<ApiCall, ApiError> {
+    let fallback = caller.agent.as_ref().and_then(|agent| agent.fallback_principal());
+    if let Some(lookup) = fallback.and_then(|it| api.services.tokens.fetch_token(&it)) {
+        // If the lookup fails, the request is anonymous.
+        let _ = lookup.await;
+    }
     if !path_ignores_invalid_token(head.uri.path())
         && let Some(lookup) = api.services.tokens.fetch_token(&principal_from_head(head))
     {

@@ -36,7 +36,9 @@ use crate::dns::DnsCatalog;
 use crate::host::Host;
 use crate::relay::ServerRelay;
 use crate::start::settings::{self, AgentIdentity};
-use crate::tokens::{AgentTokenStore, CatalogTokenResolver, SecondaryTokenResolver};
+use crate::tokens::{
+    AgentTokenStore, CatalogTokenResolver, FallbackTokens, SecondaryTokenResolver,
+};
 use crate::{ServerError, clock};
 
 /// The handles through which the agent's components use the catalog. Clones share the same state.
@@ -83,6 +85,8 @@ pub(crate) struct RemoteCatalog {
     /// that it belongs to, and ignores live servers in the gossip pool that are not part of that
     /// cluster.
     foreign_servers: Arc<ArcSwapOption<AgentProblem>>,
+    /// `None` if this agent has ACLs.
+    fallback_tokens: Option<Arc<FallbackTokens>>,
     /// Keeps the data directory locked while the agent runs.
     _data_dir_lock: Option<DataDir>,
 }
@@ -176,9 +180,13 @@ impl CatalogAccess {
             move || shared_peers.load().to_vec(),
             config.settings.leader_hold,
         );
-        let writer = tokens.clone();
-        let servers = servers
-            .with_principal_mapper(move |principal| writer.principal_with_agent_token(principal));
+        let fallback_tokens =
+            (!config.acl.enabled).then(|| Arc::new(FallbackTokens::new(tokens.clone())));
+        let (writer, fallback) = (tokens.clone(), fallback_tokens.clone());
+        let servers = servers.with_principal_mapper(move |principal| match &fallback {
+            Some(fallback) => fallback.list_writers(principal),
+            None => vec![writer.principal_with_agent_token(principal)],
+        });
         let reader = cache.reader();
         let sources = TokenSources {
             reader: &reader,
@@ -186,12 +194,14 @@ impl CatalogAccess {
             primary_cache: primary_cache.as_ref(),
         };
         let (resolver, missing) = sources.build_resolver(config, &identity.node, &tokens);
+        let resolver = fallback_tokens.clone().map_or(resolver, |it| it);
         let backend = CatalogBackend::Remote(RemoteCatalog {
             cache,
             route,
             primary_route,
             peers,
             foreign_servers: Arc::default(),
+            fallback_tokens,
             _data_dir_lock: data_dir,
         });
         let proposer = Arc::new(servers);
@@ -342,6 +352,7 @@ impl RemoteCatalog {
         loop {
             let (list, now) = (members.members(), clock::now());
             binding.update_from_members(&list, now);
+            self.fallback_tokens.iter().for_each(|it| it.update_from_members(&list));
             self.update_server_list(&binding, &list);
             members.needs_diagnosis.notify_one();
             members

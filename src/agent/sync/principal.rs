@@ -11,7 +11,8 @@
 //! | the node | the agent's rights |
 //!
 //! The agent's rights are safe for these commands, because the agent task has already authorized
-//! every local change that an API caller requested.
+//! every local change that an API caller requested. An agent without ACLs has not, so it does not
+//! use its rights to register a definition from the API.
 
 use std::sync::Arc;
 
@@ -43,8 +44,11 @@ enum TokenUse {
 impl PrincipalSelector<'_> {
     pub(super) async fn select(&self, command: &Command) -> Principal {
         let is_node = matches!(command, Command::Register(it) if it.node_info.is_some());
-        if is_node || !self.tokens.is_acl_enabled() {
+        if is_node {
             return Principal::Agent;
+        }
+        if !self.tokens.is_acl_enabled() {
+            return self.select_without_acls(command);
         }
         if let Some(own) = self.check_request_token(command)
             && self.is_allowed(&own, command).await
@@ -64,6 +68,26 @@ impl PrincipalSelector<'_> {
             Principal::Anonymous
         } else {
             Principal::Agent
+        }
+    }
+
+    /// The agent cannot find out whether a token suffices. Its proposer falls back to the default token.
+    fn select_without_acls(&self, command: &Command) -> Principal {
+        if self.view.has_entire_catalog() {
+            return Principal::Agent;
+        }
+        let is_from_api = |it: &Registration| {
+            let service = it.service.iter().filter_map(|it| self.local.services.get(&it.id));
+            let checks = it.checks.iter().filter_map(|it| self.local.checks.get(&it.id));
+            let checks = checks.filter(|it| it.definition.probe != Probe::Maintenance);
+            let mut origins = service.map(|it| it.origin).chain(checks.map(|it| it.origin));
+            origins.next() == Some(DefinitionSource::Http)
+        };
+        match self.check_request_token(command).or_else(|| Some(self.definition_token(command)?.0))
+        {
+            Some(own) => own,
+            None if command.registrations().any(is_from_api) => Principal::Anonymous,
+            None => Principal::Agent,
         }
     }
 

@@ -51,7 +51,7 @@ impl<'a> MemberJson<'a> {
                 .tags
                 .as_map()
                 .iter()
-                .filter(|(key, _)| *key != MemberTags::PROBLEMS)
+                .filter(|(key, _)| !MemberTags::INTERNAL.contains(&key.as_str()))
                 .collect(),
             status: member.status as u8,
             protocol_min: 1,

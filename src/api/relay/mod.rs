@@ -110,6 +110,8 @@ pub struct RelayingAgent {
     pub(crate) is_cross_dc: bool,
     /// The token secret that the agent sends for clients without a token.
     pub(crate) default_secret: Option<TokenSecret>,
+    /// The default token of an agent without ACLs. The server decides whether it applies.
+    pub(crate) fallback_secret: Option<TokenSecret>,
     /// Whether this request carries the agent's default token rather than the client's own.
     pub(crate) uses_default_secret: bool,
     /// Whether this request repeats a blocking query whose token has changed, and must not block.
@@ -134,6 +136,8 @@ struct RelayedByHeader {
     is_abroad: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lends_secret: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fallback_secret: Option<TokenSecret>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_token_changed: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -159,6 +163,7 @@ impl Default for RelayedByHeader {
             translates_wan: false,
             is_abroad: false,
             lends_secret: false,
+            fallback_secret: None,
             has_token_changed: false,
             dns_rights: None,
             dns_selection: None,
@@ -169,6 +174,10 @@ impl Default for RelayedByHeader {
 }
 
 impl RelayingAgent {
+    pub(crate) fn fallback_principal(&self) -> Option<Principal> {
+        self.fallback_secret.clone().map(Principal::Token)
+    }
+
     /// Removes the `X-Lictor-Relayed-By` header and parses it.
     pub fn take_from_headers(headers: &mut HeaderMap) -> Self {
         let header_value = headers.remove(RELAYED_BY);
@@ -192,6 +201,7 @@ impl RelayingAgent {
             translates_wan,
             is_cross_dc: is_abroad,
             default_secret: None,
+            fallback_secret: header_value.fallback_secret,
             uses_default_secret: lends_secret,
             has_token_changed: header_value.has_token_changed,
             dns_profile: dns_rights.map(|permissions| {
@@ -232,6 +242,7 @@ pub(crate) fn local_agent_forwarding_info(api: &Api, rules: Arc<HttpRules>) -> R
         translates_wan: api.options.translate_wan_addrs,
         is_cross_dc: false,
         default_secret: api.services.tokens.token_secret_for_principal(&Principal::Anonymous),
+        fallback_secret: api.services.tokens.fallback_secret(&Principal::Anonymous),
         uses_default_secret: false,
         has_token_changed: false,
         dns_profile: None,
@@ -370,7 +381,9 @@ pub(crate) fn build_forwarded_request_head(
     let default_secret = agent.default_secret.as_ref().filter(|_| !has_token(head));
     let default_secret =
         default_secret.and_then(|secret| HeaderValue::from_str(secret.as_str()).ok());
-    let lends_secret = agent.uses_default_secret || default_secret.is_some();
+    let fallback_secret = agent.fallback_secret.clone().filter(|_| !has_token(head));
+    let lends_secret =
+        agent.uses_default_secret || default_secret.is_some() || fallback_secret.is_some();
     if let Some(secret) = default_secret {
         headers.insert(TOKEN_HEADER, secret);
     }
@@ -383,6 +396,7 @@ pub(crate) fn build_forwarded_request_head(
         translates_wan: agent.translates_wan,
         is_abroad: agent.is_cross_dc,
         lends_secret,
+        fallback_secret,
         has_token_changed: agent.has_token_changed,
         dns_rights: agent.dns_profile.as_ref().map(|profile| profile.permissions.clone()),
         dns_selection: agent.dns_profile.as_ref().and_then(|it| it.selection_if_configured()),

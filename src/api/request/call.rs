@@ -117,7 +117,10 @@ impl ApiCall {
         caller: HttpCaller,
     ) -> Result<Self, ApiError> {
         let mut params = QueryParams::parse(head.uri.query().unwrap_or_default())?;
-        let principal = principal_from_params(&params, &head.headers);
+        let principal = match principal_from_params(&params, &head.headers) {
+            Principal::Anonymous => select_fallback(api, &caller).unwrap_or(Principal::Anonymous),
+            principal => principal,
+        };
         let acl = match api.services.tokens.authorizer(&principal) {
             Err(TokenError::Unknown | TokenError::Denied)
                 if path_ignores_invalid_token(head.uri.path()) =>
@@ -162,6 +165,14 @@ impl ApiCall {
     }
 }
 
+/// Returns the default token of a forwarding agent without ACLs, unless a request that succeeds
+/// anonymously could fail with it.
+fn select_fallback(api: &Api, caller: &HttpCaller) -> Option<Principal> {
+    let (fallback, tokens) = (caller.agent.as_ref()?.fallback_principal()?, &api.services.tokens);
+    let anonymous = tokens.authorizer(&Principal::Anonymous).ok()?;
+    tokens.authorizer(&fallback).ok()?.extends(&anonymous).then_some(fallback)
+}
+
 /// Returns the first address in `X-Forwarded-For`, or else the peer's address.
 pub(crate) fn client_address(headers: &HeaderMap, connected: IpAddr) -> IpAddr {
     let forwarded_for = headers.get(FORWARDED_FOR).and_then(|value| value.to_str().ok());
@@ -185,6 +196,15 @@ impl ApiCall {
     pub(crate) fn token_sent_by_client(&self) -> Option<&str> {
         let is_agent_default = self.agent().is_some_and(|agent| agent.uses_default_secret);
         self.principal.secret().filter(|_| !is_agent_default)
+    }
+
+    /// Returns the caller's secret if the servers may need it for a registration, and otherwise an
+    /// empty string. A stored secret that nothing checks would fail once ACLs are enabled.
+    pub(crate) fn secret_for_sync(&self, api: &Api) -> String {
+        let tokens = &api.services.tokens;
+        let is_needed =
+            tokens.is_acl_enabled() || tokens.fallback_secret(&self.principal).is_some();
+        if is_needed { self.principal.secret().unwrap_or_default() } else { "" }.to_owned()
     }
 
     /// Returns whether the client is in another datacenter.

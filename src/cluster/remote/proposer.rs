@@ -34,10 +34,10 @@ pub struct RemoteProposer {
     peers: Box<dyn Fn() -> Vec<RaftPeer> + Send + Sync>,
     /// How long a write waits for an available server.
     hold_timeout: Duration,
-    /// Replaces the agent's internal principals with ACL tokens before a request is sent to a
-    /// server.
-    map_principal: Box<dyn Fn(&Principal) -> Principal + Send + Sync>,
+    map_principal: Box<PrincipalMapper>,
 }
+
+type PrincipalMapper = dyn Fn(&Principal) -> Vec<Principal> + Send + Sync;
 
 /// The body of an [`RpcMethod::ClientRequest`] call.
 #[derive(Debug, Serialize, Deserialize)]
@@ -84,16 +84,17 @@ impl RemoteProposer {
         hold_timeout: Duration,
     ) -> Self {
         let node = ExcerptKey::Node(node);
-        let map_principal = Box::new(Principal::clone);
+        let map_principal = Box::new(|principal: &Principal| vec![principal.clone()]);
         Self { cache, node, peers: Box::new(peers), hold_timeout, map_principal }
     }
 
     /// Sets the function that replaces the agent's internal principals, such as `Principal::Agent`,
-    /// with ACL tokens. Servers do not accept internal principals over RPC.
+    /// with ACL tokens. Servers do not accept internal principals over RPC. If it returns several
+    /// principals, a denied request is repeated with the next one.
     #[must_use]
     pub fn with_principal_mapper(
         self,
-        map_principal: impl Fn(&Principal) -> Principal + Send + Sync + 'static,
+        map_principal: impl Fn(&Principal) -> Vec<Principal> + Send + Sync + 'static,
     ) -> Self {
         Self { map_principal: Box::new(map_principal), ..self }
     }
@@ -105,12 +106,11 @@ impl RemoteProposer {
         principal: &Principal,
         kind: ClientRequestKind,
     ) -> Result<ClientResponse, ProposeError> {
-        let principal = RemotePrincipal::from(&(self.map_principal)(principal));
-        author.caller = author.caller.map(|it| (&(self.map_principal)(&(&it).into())).into());
+        let caller = author.caller.map(|it| (self.map_principal)(&(&it).into()));
+        author.caller = caller.and_then(|it| it.first().map(RemotePrincipal::from));
         let is_idempotent = matches!(kind, ClientRequestKind::Renew(_));
-        let body = encode_message(&ClientRequest { principal, kind, author });
+        let mut request = ClientRequest { principal: (&Principal::Anonymous).into(), kind, author };
         let deadline = Instant::now() + self.hold_timeout;
-        let attempt = || self.send_to_current_server(&body, is_idempotent, deadline);
         let backoff = |error| async move {
             if deadline <= Instant::now() {
                 return Err(error);
@@ -118,7 +118,17 @@ impl RemoteProposer {
             sleep(RETRY_DELAY).await;
             Ok(())
         };
-        let response = retry_write_while_safe(attempt, backoff).await?;
+        let mut result = Err(ProposeError::Denied);
+        for principal in (self.map_principal)(principal) {
+            request.principal = RemotePrincipal::from(&principal);
+            let body = encode_message(&request);
+            let attempt = || self.send_to_current_server(&body, is_idempotent, deadline);
+            result = retry_write_while_safe(attempt, backoff).await;
+            if !matches!(result, Err(ProposeError::Denied)) {
+                break;
+            }
+        }
+        let response = result?;
         if !self.cache.is_switching_cluster()
             && let Err(error) =
                 self.cache.fetch_at_least_revision(&self.node, response.revision).await

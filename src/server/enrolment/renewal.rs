@@ -72,6 +72,8 @@ pub(crate) struct CertificateRenewer {
     members: PoolHandle,
     tls: AgentTls,
     failure_warning: LogThrottle,
+    /// An agent without ACLs may have an outdated token, so it alternates with anonymous requests.
+    tries_token: bool,
 }
 
 impl CertificateRenewer {
@@ -96,6 +98,7 @@ impl CertificateRenewer {
             catalog: catalog.clone(),
             members: members.clone(),
             tls: tls.clone(),
+            tries_token: false,
             failure_warning: LogThrottle::default(),
         })
     }
@@ -312,6 +315,7 @@ impl CertificateRenewer {
                 }
             }
         }
+        self.tries_token ^= 0 < server_count;
         // A single server may just lag behind the enrolment.
         if result.is_err() && server_count / 2 < unknown_count {
             self.report(MachineRejection::Unknown);
@@ -330,7 +334,9 @@ impl CertificateRenewer {
         let proof = match &self.issuance {
             Issuance::AutoEncryptClient { dns_san, ip_san } => {
                 let principal = self.catalog.tokens.principal_with_agent_token(&Principal::Agent);
-                let token = principal.secret().map(TokenSecret::new);
+                let sends_token = self.catalog.resolver.is_acl_enabled() || self.tries_token;
+                let token =
+                    if sends_token { principal.secret().map(TokenSecret::new) } else { None };
                 let (dns_names, addresses) = (dns_san.clone(), ip_san.clone());
                 RequestProof::AutoEncrypt { token, dns_names, addresses }
             }

@@ -190,7 +190,9 @@ pub(crate) fn build_lan_member(
         ("vsn_min", "2".to_owned()),
         ("vsn_max", "3".to_owned()),
     ];
-    let tags = tags.into_iter().chain(raft_id.into_iter().flat_map(|id| {
+    let allows = config.acl.enabled && config.acl.default_policy == DefaultPolicy::Allow;
+    let tags = tags.into_iter().chain(allows.then(|| (MemberTags::ACLS_ALLOW, "1".to_owned())));
+    let tags = tags.chain(raft_id.into_iter().flat_map(|id| {
         let text = |port: Option<u16>| port.unwrap_or(0).to_string();
         let expects = 1 < config.bootstrap_expect;
         let server_tags = [

@@ -5,6 +5,7 @@
 //! fetches each token from a server on first use and then subscribes to it. Changes therefore apply
 //! immediately, and cached tokens keep working while no server is reachable.
 
+mod fallback;
 mod file;
 
 mod store;
@@ -41,6 +42,7 @@ use metrics::{Counter, Histogram};
 use tokio::time::Instant;
 
 use crate::clock;
+pub(crate) use crate::tokens::fallback::FallbackTokens;
 pub(crate) use crate::tokens::secondary::SecondaryTokenResolver;
 pub(crate) use crate::tokens::store::AgentTokenStore;
 

@@ -27,7 +27,6 @@ struct AgentTokenStoreInner {
     changes: watch::Sender<()>,
     /// The file that persists the tokens, or `None` if persistence is disabled.
     file_path: Option<PathBuf>,
-    is_acl_enabled: bool,
 }
 
 impl AgentTokenStore {
@@ -50,7 +49,6 @@ impl AgentTokenStore {
             configured: Mutex::new(config.acl.tokens.clone()),
             changes: watch::Sender::new(()),
             file_path,
-            is_acl_enabled: config.acl.enabled,
         }))
     }
 
@@ -68,19 +66,20 @@ impl AgentTokenStore {
         }
     }
 
-    /// Returns the identity under which this client agent sends a write to a server. As in Consul,
-    /// its own writes use the `agent` token, or else the `default` token.
+    /// Returns the identity under which a client agent with ACLs sends a write to a server.
     pub(crate) fn principal_with_agent_token(&self, principal: &Principal) -> Principal {
-        if !self.0.is_acl_enabled {
-            return Principal::Anonymous;
-        }
+        let anonymous = || TokenSecret::new(ANONYMOUS_SECRET);
+        Principal::Token(self.secret_for(principal).unwrap_or_else(anonymous))
+    }
+
+    /// As in Consul, the agent's own writes use the `agent` token, or else the `default` token.
+    pub(crate) fn secret_for(&self, principal: &Principal) -> Option<TokenSecret> {
         let tokens = self.load();
-        let secret = match principal {
-            Principal::Agent => tokens.agent.as_ref().or(tokens.default.as_ref()),
-            Principal::Anonymous | Principal::Dns => tokens.default.as_ref(),
-            Principal::Token(secret) => Some(secret),
-        };
-        Principal::from_secret(Some(secret.map_or(ANONYMOUS_SECRET, TokenSecret::as_str)))
+        match principal {
+            Principal::Agent => tokens.agent.as_ref().or(tokens.default.as_ref()).cloned(),
+            Principal::Anonymous | Principal::Dns => tokens.default.clone(),
+            Principal::Token(secret) => Some(secret.clone()),
+        }
     }
 
     /// Returns the configured token for this agent's writes and, if `has_dns_token`, that for DNS.

@@ -114,6 +114,17 @@ impl Authorizer {
             )
     }
 
+    /// Returns whether `other` denies by default, and this authorizer allows all that it allows.
+    #[must_use]
+    pub fn extends(&self, other: &Self) -> bool {
+        let AuthorizerKind::Rules(other) = &other.0 else { return false };
+        other.default == DefaultPolicy::Deny
+            && match &self.0 {
+                AuthorizerKind::AllowAll => true,
+                AuthorizerKind::Rules(own) => own.includes(other),
+            }
+    }
+
     /// Returns `previous` if it has the same rules as `self`, and otherwise `self`. Caches compare
     /// authorizers by pointer, so reusing `previous` keeps their entries valid.
     #[must_use]

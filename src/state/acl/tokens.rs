@@ -62,6 +62,12 @@ pub trait TokenResolver: Send + Sync + 'static {
         None
     }
 
+    /// On a client agent without ACLs, returns the secret that the servers may need for `principal`,
+    /// because they may deny by default. Its use must not break what works anonymously.
+    fn fallback_secret(&self, _principal: &Principal) -> Option<TokenSecret> {
+        None
+    }
+
     /// Returns the accessor ID of the token that applies to `principal`, if this agent knows it.
     fn token_accessor(&self, _principal: &Principal) -> Option<UuidText> {
         None

@@ -47,8 +47,8 @@ pub(crate) async fn register_check(
     let body = read_json_body_bytes(body).await?;
     let decoded = lictor_config::check_from_json(&body);
     let mut definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
-    if definition.token.is_empty() && api.services.tokens.is_acl_enabled() {
-        call.principal.secret().unwrap_or_default().clone_into(&mut definition.token);
+    if definition.token.is_empty() {
+        definition.token = call.secret_for_sync(&api);
     }
     api.services.agent.on_behalf_of(&call.principal, &call.acl).register_check(definition).await?;
     Ok(empty_ok_response())

@@ -95,10 +95,10 @@ pub(crate) async fn register_service(
     let decoded = lictor_config::service_from_json(&body);
     let mut definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
     let replace_checks = call.bool_param("replace-existing-checks")?;
-    if definition.token.is_empty() && api.services.tokens.is_acl_enabled() {
+    if definition.token.is_empty() {
         // The definition has no token, so the agent will use the caller's token to sync this
         // service to the catalog. The same permission is needed for both registrations.
-        call.principal.secret().unwrap_or_default().clone_into(&mut definition.token);
+        definition.token = call.secret_for_sync(&api);
     }
     for check in &mut definition.checks {
         check.set_default_alias_token(&definition.token);

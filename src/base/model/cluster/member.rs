@@ -132,6 +132,16 @@ impl MemberTags {
     /// The tag that identifies the member's current report of problems. Older versions lack it.
     pub const PROBLEMS: &str = "problems";
 
+    /// The tag that identifies the notices in that report, if it has any. An older server would take
+    /// a change of [`Self::PROBLEMS`] for a problem.
+    pub const NOTICES: &str = "notices";
+
+    /// The tag of a member whose ACLs are enabled and allow by default. Older versions lack it.
+    pub const ACLS_ALLOW: &str = "acls_allow";
+
+    /// The tags that the API omits.
+    pub const INTERNAL: [&str; 3] = [Self::PROBLEMS, Self::NOTICES, Self::ACLS_ALLOW];
+
     /// The tag that a member has only while its host lacks its advertised address.
     pub const ADDRESS_LOST: &str = "address_lost";
 
@@ -172,6 +182,23 @@ impl MemberTags {
     #[must_use]
     pub fn has_lost_address(&self) -> bool {
         self.entries.contains_key(Self::ADDRESS_LOST)
+    }
+
+    #[must_use]
+    pub fn has_acls(&self) -> bool {
+        self.get("acls") != Some("0")
+    }
+
+    /// Returns whether the member is known to allow requests without a token.
+    #[must_use]
+    pub fn allows_by_default(&self) -> bool {
+        !self.has_acls() || self.entries.contains_key(Self::ACLS_ALLOW)
+    }
+
+    /// Returns the value of [`Self::NOTICES`].
+    #[must_use]
+    pub fn notices(&self) -> Option<&str> {
+        self.get(Self::NOTICES)
     }
 
     #[must_use]

@@ -1,0 +1,58 @@
+//! Selects the tokens that a client agent without ACLs sends to servers that may deny by default.
+//!
+//! Such an agent cannot resolve tokens, and its configured ones may be outdated. A write therefore
+//! ends with an anonymous attempt.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use lictor_base::model::cluster::member::{Member, MemberStatus};
+use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_state::acl::{Authorizer, TokenChangeFuture, TokenError, TokenResolver};
+
+use crate::tokens::AgentTokenStore;
+
+pub(crate) struct FallbackTokens {
+    tokens: AgentTokenStore,
+    may_servers_deny: AtomicBool,
+}
+
+impl FallbackTokens {
+    pub(crate) fn new(tokens: AgentTokenStore) -> Self {
+        Self { tokens, may_servers_deny: true.into() }
+    }
+
+    pub(crate) fn update_from_members(&self, members: &[Member]) {
+        let servers =
+            members.iter().filter(|it| it.is_server() && it.status == MemberStatus::Alive);
+        if let Some(may_deny) = servers.map(|it| !it.tags.allows_by_default()).max() {
+            self.may_servers_deny.store(may_deny, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the identities under which a write is sent, until the servers accept one.
+    pub(crate) fn list_writers(&self, principal: &Principal) -> Vec<Principal> {
+        let secrets = [principal, &Principal::Anonymous].map(|it| self.fallback_secret(it));
+        let mut writers: Vec<_> = secrets.into_iter().flatten().map(Principal::Token).collect();
+        writers.dedup();
+        writers.push(Principal::Anonymous);
+        writers
+    }
+}
+
+impl TokenResolver for FallbackTokens {
+    fn authorizer(&self, _principal: &Principal) -> Result<Authorizer, TokenError> {
+        Ok(Authorizer::allow_all())
+    }
+
+    fn is_acl_enabled(&self) -> bool {
+        false
+    }
+
+    fn watch_agent_tokens(&self) -> Option<TokenChangeFuture> {
+        Some(Box::pin(self.tokens.watch()))
+    }
+
+    fn fallback_secret(&self, principal: &Principal) -> Option<TokenSecret> {
+        self.may_servers_deny.load(Ordering::Relaxed).then(|| self.tokens.secret_for(principal))?
+    }
+}
