@@ -194,10 +194,9 @@ impl<'a> ResolutionTrace<'a> {
                 // Look up `localhost` to test whether the `resolve` source works. That succeeds only if
                 // its NSS module is installed and systemd-resolved is running.
                 "resolve" if lookup::lookup_with_getent(Some(source), "localhost").is_found() => {
-                    Some(vec![self.check_resolver(
-                        RESOLVED_STUB,
-                        &lookup::lookup_with_getent(Some(source), &self.name),
-                    )])
+                    let found = lookup::lookup_with_getent(Some(source), &self.name);
+                    let other_names = self.check_other_names(&[RESOLVED_STUB]).into_iter();
+                    Some(other_names.chain([self.check_resolver(RESOLVED_STUB, &found)]).collect())
                 }
                 _ => None,
             });
@@ -270,15 +269,20 @@ impl<'a> ResolutionTrace<'a> {
         hops
     }
 
-    /// Warns if all name servers are agents, and none resolves names outside its domain.
+    /// Warns if the machine depends on the agent for names outside its domain, and gets none.
     fn check_other_names(&self, servers: &[SocketAddr]) -> Option<ResolutionHop> {
-        let is_agent = |it: &SocketAddr| *it == self.agent.address || lookup::is_agent(*it);
-        let fails =
-            |it: &SocketAddr| !lookup::query_addresses(*it, OTHER_NAME).is_conclusive_answer();
-        (servers.iter().all(is_agent) && servers.iter().all(fails)).then(|| {
-            let text = "names only the agent, which resolves no other domain; it needs working `recursors`";
-            ResolutionHop::warning("resolv.conf", text.to_owned())
-        })
+        let query = |server: &SocketAddr| lookup::query_addresses(*server, OTHER_NAME);
+        let refuses = |it| query(it) == AddressLookupResult::Empty(ResponseCode::Refused);
+        let text = if servers.iter().all(|it| *it == self.agent.address || lookup::is_agent(*it)) {
+            (!servers.iter().any(|it| query(it).is_conclusive_answer())).then_some(
+                "fail, because the agent is the only name server; it needs working `recursors`",
+            )
+        } else {
+            servers.iter().chain([&self.agent.address]).all(refuses).then_some(
+                "are refused; give the resolver another upstream server, or the agent `recursors`",
+            )
+        };
+        Some(ResolutionHop::warning("other names", text?.to_owned()))
     }
 
     fn check_resolver(&self, server: SocketAddr, found: &AddressLookupResult) -> ResolutionHop {
@@ -316,6 +320,9 @@ impl<'a> ResolutionTrace<'a> {
         if is_working {
             return ResolutionHop::passed(name, text);
         }
+        if matches!(self.expected, AddressLookupResult::Alias(_)) && self.reaches_agent(server) {
+            return ResolutionHop::broken(name, text, HOST_NAME_REMEDY.to_owned());
+        }
         // If the agent listens only on loopback, a resolver on another machine cannot forward
         // queries to it.
         let can_forward = !self.agent.address.ip().is_loopback() || is_local_address(server);
@@ -347,9 +354,11 @@ impl<'a> ResolutionTrace<'a> {
             BIND_RECORDS_MAX < lookup::count_records(self.agent.address, &self.name, rtype)
                 && lookup::count_records(server, &self.name, rtype) == 0
         };
-        ["A", "AAAA", "SRV"].into_iter().any(is_refused)
-            && lookup::query_addresses(server, &format!("0a000001.addr.{}", self.agent.domain))
-                .is_found()
+        ["A", "AAAA", "SRV"].into_iter().any(is_refused) && self.reaches_agent(server)
+    }
+
+    fn reaches_agent(&self, server: SocketAddr) -> bool {
+        lookup::query_addresses(server, &format!("0a000001.addr.{}", self.agent.domain)).is_found()
     }
 
     fn check_agent(&self) -> ResolutionHop {
@@ -419,6 +428,10 @@ const GENERIC_REMEDY: &str = "\
 # Run a resolver on this machine that forwards to the agent, and name it in /etc/resolv.conf.
 # `lictor resolver setup KIND` prints the lines for systemd-resolved, dnsmasq, unbound and bind;
 # `lictor resolver setup resolv.conf` shows how to do without a resolver.";
+
+const HOST_NAME_REMEDY: &str = "\
+# The resolver reaches the agent, but the service's address is a host name that neither resolves.
+# Register an IP address instead, or give the agent `recursors` that know that name.";
 
 const DOCKER_REMEDY: &str = "# Run as root: lictor resolver setup docker | sh";
 

@@ -1,6 +1,8 @@
 //! Generates the configuration that makes a resolver forward to the agent. Paths and unit names are
 //! Debian's.
 
+use std::process::Command;
+
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
 use lictor_base::model::config::forward::DNS_PORT;
@@ -200,6 +202,16 @@ stub-zone:
     pub(super) fn restart_hint(self) -> String {
         format!("# Then run: systemctl restart {}", self.program_name())
     }
+}
+
+/// Returns whether this machine has an unbound that would not start with the `infra-` lines.
+pub(super) fn is_unbound_old() -> bool {
+    let run = |program| Command::new(program).arg("-h").output();
+    let help = run("unbound").or_else(|_| run("/usr/sbin/unbound")).map(|it| it.stdout);
+    let help = String::from_utf8(help.unwrap_or_default()).unwrap_or_default();
+    help.lines().find_map(|line| line.strip_prefix("Version ")).is_some_and(|version| {
+        version.split('.').map_while(|it| it.parse::<u32>().ok()).lt([1, 16, 2])
+    })
 }
 
 /// Returns the line that stops unbound from answering for a special-use domain itself (RFC 6761
