@@ -56,6 +56,8 @@ mod summary;
 
 mod caveats;
 
+mod notices;
+
 mod page;
 
 mod error;

@@ -25,6 +25,7 @@ use lictor_state::cluster::ClusterStatus;
 
 use crate::AgentBackend;
 use crate::caveats::describe_checks_not_run;
+use crate::notices::{describe_acl_differences, list_service_notices};
 
 /// The problems of one live agent.
 pub struct AgentReport {
@@ -75,7 +76,10 @@ impl ClusterSummary {
         summary.facts.others.extend(find_flapping_checks(changes, view, acl));
         let networks = backend.dns_settings().external_check_networks;
         summary.facts.others.extend(describe_checks_not_run(view, &networks, acl));
-        for Member { name, status, .. } in &backend.members() {
+        let members = backend.members();
+        summary.overview.notices.extend(describe_acl_differences(&members, acl));
+        summary.overview.notices.extend(list_service_notices(&reports, None, acl));
+        for Member { name, status, .. } in &members {
             if *status == MemberStatus::Alive
                 && view.node(name.folded()).is_some_and(|it| it.is_reserved())
                 && acl.can_read_node(name)
@@ -231,7 +235,7 @@ fn describe_departed_machines(changes: &[HistoryEntry], view: &View) -> Option<S
     ))
 }
 
-fn list_names(names: BTreeSet<&NodeName>) -> Option<String> {
+pub(crate) fn list_names(names: BTreeSet<&NodeName>) -> Option<String> {
     (!names.is_empty()).then(|| abbreviate_list(names, NAMES_LISTED_MAX))
 }
 

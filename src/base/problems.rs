@@ -1,4 +1,4 @@
-//! Holds the current problems of one agent, and logs each when it begins, changes or ends.
+//! Holds the current problems and notices of one agent, and logs their changes.
 //!
 //! Every component gets a clone of the agent's [`ProblemList`]. A component that knows all of its
 //! problems calls [`ProblemList::set`], which cannot leave a stale one behind.
@@ -7,14 +7,21 @@ use std::collections::BTreeMap;
 
 use tokio::sync::watch;
 
+use crate::model::limits::PROBLEMS_REPORTED_MAX;
 use crate::model::report::agent_problem::{
-    AgentProblem, ProblemReport, ProblemSeverity, to_safe_line,
+    AgentProblem, ProblemReport, ProblemSeverity, ServiceNotice, to_safe_line,
 };
 use crate::supervise::process::wall_time;
 
 /// The problems of one agent. Clones share the list.
 #[derive(Clone, Debug, Default)]
-pub struct ProblemList(watch::Sender<BTreeMap<ProblemSource, BySubject>>);
+pub struct ProblemList(watch::Sender<Findings>);
+
+#[derive(Debug, Default)]
+struct Findings {
+    problems: BTreeMap<ProblemSource, BySubject>,
+    notices: BTreeMap<ProblemSource, Vec<ServiceNotice>>,
+}
 
 type BySubject = BTreeMap<String, AgentProblem>;
 
@@ -35,7 +42,7 @@ pub enum ProblemSource {
     Containers,
     RefusedRegistrations,
     LateChecks,
-    /// Clients still request services that have lost their last instance.
+    /// Clients still request services or tags that have lost their last instance.
     VanishedNames,
     CertificateFiles,
     CertificateRenewal,
@@ -60,6 +67,8 @@ pub enum ProblemSource {
     Connections,
     /// The host has lost an address that the agent advertises or has advertised.
     Address,
+    /// A service listens only on loopback.
+    Listeners,
 }
 
 impl ProblemSource {
@@ -88,6 +97,7 @@ impl ProblemSource {
             Self::History => "history",
             Self::Connections => "connections",
             Self::Address => "address",
+            Self::Listeners => "listeners",
         }
     }
 
@@ -110,6 +120,21 @@ impl ProblemList {
         self.update(source, |problems| *problems = current);
     }
 
+    /// Replaces all notices of `source`.
+    pub fn set_notices(&self, source: ProblemSource, mut notices: Vec<ServiceNotice>) {
+        notices.truncate(PROBLEMS_REPORTED_MAX);
+        for notice in &mut notices {
+            notice.text = to_safe_line(&notice.text);
+        }
+        self.0.send_if_modified(|findings| {
+            let before = findings.notices.insert(source, notices.clone()).unwrap_or_default();
+            for notice in notices.iter().filter(|it| !before.contains(it)) {
+                tracing::warn!(service = notice.service.as_str(), "{}", notice.text);
+            }
+            notices != before
+        });
+    }
+
     /// Adds a problem, or updates the one with the same source and subject.
     pub fn raise(&self, source: ProblemSource, problem: AgentProblem) {
         self.update(source, |problems| drop(problems.insert(problem.subject.clone(), problem)));
@@ -123,13 +148,14 @@ impl ProblemList {
     /// Returns the problems of `source`, ordered by subject.
     #[must_use]
     pub fn of_source(&self, source: ProblemSource) -> Vec<AgentProblem> {
-        self.0.borrow().get(&source).into_iter().flat_map(BTreeMap::values).cloned().collect()
+        let sources = &self.0.borrow().problems;
+        sources.get(&source).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
     /// Returns all problems, ordered by source and subject.
     #[must_use]
     pub fn all(&self) -> Vec<(ProblemSource, AgentProblem)> {
-        let sources = self.0.borrow();
+        let sources = &self.0.borrow().problems;
         let lists =
             sources.iter().map(|(source, list)| list.values().map(|it| (*source, it.clone())));
         lists.flatten().collect()
@@ -138,6 +164,7 @@ impl ProblemList {
     #[must_use]
     pub fn to_report(&self) -> ProblemReport {
         ProblemReport::new(self.all().into_iter().map(|(_, problem)| problem).collect())
+            .with_notices(self.0.borrow().notices.values().flatten())
     }
 
     /// Returns a receiver that is notified of every change.
@@ -147,8 +174,8 @@ impl ProblemList {
     }
 
     fn update(&self, source: ProblemSource, change: impl FnOnce(&mut BySubject)) {
-        self.0.send_if_modified(|sources| {
-            let problems = sources.entry(source).or_default();
+        self.0.send_if_modified(|findings| {
+            let problems = findings.problems.entry(source).or_default();
             let before = problems.clone();
             change(problems);
             for (subject, problem) in problems.iter_mut() {

@@ -18,6 +18,8 @@ use crate::address::interfaces::{HostInterfaces, SystemInterfaces};
 use crate::api_backend::RunningAgentHandle;
 use crate::catalog_access::CatalogBackend;
 use crate::cluster::sockets::ClusterSockets;
+use crate::diagnostics::listeners::report_loopback_listeners;
+use crate::enrolment::MANAGEMENT_TOKEN_FILE;
 use crate::process::banner::{self, Banner};
 use crate::process::memory;
 use crate::process::open_files::OpenFileBudget;
@@ -128,10 +130,19 @@ impl Host for SystemHost {
     ) {
         let metrics = handle.metrics.clone();
         tasks.spawn("dump of metrics", || metrics.dump_on_signal());
+        let handle = Arc::clone(handle);
+        tasks.spawn("listeners", || report_loopback_listeners(handle));
         tasks.spawn("memory", memory::release_memory_periodically);
     }
 
     fn report_ready(&self, config: &Config, banner: &Banner<'_>) {
         banner::print_ready_line(banner.http, banner.dns, &config.ui);
+        // An enrolled agent has this token only until it has created the cluster.
+        if config.enrolment.is_enrolled
+            && config.acl.tokens.initial_management.is_some()
+            && let Some(dir) = &config.data_dir
+        {
+            banner::print_first_steps(&dir.join(MANAGEMENT_TOKEN_FILE), banner.http);
+        }
     }
 }

@@ -146,6 +146,7 @@ class Production(ClusterTest):
         concurrently(Host.start, self.members[1:])
         self.wait_for_voters()
         self.wait_for_writes(*self.members)
+        self.assertEqual([it for it in self.members if "management.token; lictor invite" in it.log()], [self.first])
         return commands, [self.token, server_token, client_token]
 
     def test_page_creates_a_monitored_cluster(self):

@@ -53,7 +53,7 @@ impl<'a> ServiceRead<'a> {
         let read = Self {
             api,
             is_known: api.services.reader.load().service(name.folded()).is_some(),
-            name: LookupName { name, is_query: false },
+            name: LookupName::new(name, false),
             consumer: Consumer { origin, via: LookupProtocol::Http },
             is_blocking,
         };

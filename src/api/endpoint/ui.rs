@@ -20,6 +20,7 @@ use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
 use crate::json::service::InstanceJson;
 use crate::json::ui::{NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson};
+use crate::notices::list_service_notices;
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
 use crate::read::scan::{Scan, SharedCall};
@@ -28,10 +29,10 @@ use crate::request::call::ApiCall;
 use crate::request::filter::FilterSchema;
 use crate::request::guard::deny_unless;
 use crate::request::inputs::ReadInputs;
-use crate::request::params::parse_number;
+use crate::request::params::{parse_number, parse_service_name};
 use crate::request::rate::RateClass::Exempt;
 use crate::response::{
-    acl_filter_headers, json_response_without_index, json_with_headers, not_found_response,
+    acl_filter_headers, json, json_response_without_index, json_with_headers, not_found_response,
 };
 use crate::router::{Routes, get};
 use crate::summary::{ClusterSummary, find_lost_instances};
@@ -42,6 +43,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/internal/ui/node-list", get(list_node_summaries))
         .route("/v1/internal/ui/nodes", get(list_node_details))
         .route("/v1/internal/ui/node/", get(get_node_details))
+        .route("/v1/internal/ui/notices", get(list_notices))
         .route("/v1/internal/ui/services", get(list_service_summaries))
         .route("/v1/internal/ui/service-topology/", get(get_service_topology))
         .route("/v1/internal/ui/gateway-services-nodes/", get(list_gateway_services))
@@ -71,6 +73,14 @@ async fn get_overview(api: Api, call: SharedCall) -> Result<Response, ApiError> 
         call.serialize_body(&overview)
     })
     .await
+}
+
+/// Lists the notices about `?service`. Consul has no such endpoint.
+async fn list_notices(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    call.require_local_datacenter(&api.options)?;
+    let service = call.params.non_empty_value("service").map(parse_service_name).transpose()?;
+    let reports = api.services.backend.agent_reports();
+    json(call.pretty, &list_service_notices(&reports, service.as_ref(), &call.acl))
 }
 
 /// Lists all nodes with their service and check counts. Consul has no such endpoint.

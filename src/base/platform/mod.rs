@@ -14,6 +14,8 @@ pub mod host;
 
 pub mod interfaces;
 
+pub mod listeners;
+
 pub mod net;
 
 pub mod process;

@@ -4,5 +4,6 @@ pub(crate) mod catalog;
 pub(crate) mod consumers;
 pub(crate) mod failover;
 pub(crate) mod maint;
+pub(crate) mod notices;
 pub(crate) mod services;
 pub(crate) mod status;

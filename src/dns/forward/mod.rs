@@ -82,6 +82,7 @@ pub use self::address::parse_name_servers;
 pub use self::error::ForwardError;
 pub use self::forwarder::{Forwarder, ForwarderStats};
 pub use self::selector::RecursorStatus;
+pub use self::system::is_resolved_stub;
 pub use self::telemetry::count_cached_answer;
 pub use self::wire::ServerQuery;
 #[doc(hidden)]

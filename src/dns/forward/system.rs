@@ -64,11 +64,17 @@ pub(in crate::forward) fn is_only_name_server(
 /// agent, it sends the agent all other names too.
 pub(in crate::forward) fn read_system_resolvers(options: &ForwarderOptions) -> Vec<SocketAddr> {
     let replace_stub = |server: SocketAddr| {
-        let is_stub = RESOLVED_STUBS.map(IpAddr::V4).contains(&server.ip());
+        let is_stub = is_resolved_stub(server.ip());
         let upstreams = is_stub.then(|| read_name_servers(&options.resolved_upstreams));
         upstreams.flatten().unwrap_or_else(|| vec![server])
     };
     read_name_servers(&options.resolv_conf).into_iter().flatten().flat_map(replace_stub).collect()
+}
+
+/// Returns whether systemd-resolved uses this address.
+#[must_use]
+pub fn is_resolved_stub(ip: IpAddr) -> bool {
+    RESOLVED_STUBS.map(IpAddr::V4).contains(&ip)
 }
 
 fn read_name_servers(path: &Path) -> Option<Vec<SocketAddr>> {

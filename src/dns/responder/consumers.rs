@@ -26,6 +26,10 @@ impl ConsumerObserver<'_> {
             recorder.record(name, is_known, incoming.source.ip(), context.now);
         }
     }
+
+    fn is_flooded(&self) -> bool {
+        self.recorder.as_ref().is_some_and(|it| it.is_flooded(self.envelope.context.now))
+    }
 }
 
 impl LookupObserver for ConsumerObserver<'_> {
@@ -49,13 +53,22 @@ impl LookupObserver for ConsumerObserver<'_> {
                         | NxDomainReason::Hidden
                 )
         );
-        if is_unknown
-            && self.recorder.as_ref().is_some_and(|it| it.is_flooded(answer_context.context.now))
-        {
+        if is_unknown && self.is_flooded() {
             return;
         }
-        let name = ServiceName::new(name).ok().map(|name| LookupName { name, is_query });
+        let name = ServiceName::new(name).ok().map(|name| LookupName::new(name, is_query));
         self.record(name.as_ref(), !is_unknown);
+        if let NameKind::Service(ServiceLookup { tag: Some(tag), .. }) = &answer_context.target.kind
+            && let LookupOutcome::NxDomain(reason) = outcome
+            && matches!(reason, NxDomainReason::UnknownTag { .. } | NxDomainReason::Unhealthy(_))
+            && !self.is_flooded()
+        {
+            let missing_tag = Some(tag.to_string().into());
+            self.record(
+                name.clone().map(|name| LookupName { missing_tag, ..name }).as_ref(),
+                false,
+            );
+        }
         self.name = name;
     }
 }

@@ -510,7 +510,7 @@ fn lookups_of_services_are_recorded() {
     for (name, expected) in [
         ("WEB.service.consul", "web"),
         ("_web._tcp.service.consul", "web"),
-        ("other.web.service.consul", "web"),
+        ("Other.web.service.consul", "web other"),
         ("wbe.service.consul", "wbe"),
         ("near.query.consul", "near"),
         ("_tcp.service.consul", ""),
@@ -526,9 +526,11 @@ fn lookups_of_services_are_recorded() {
             let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
             let _ =
                 respond(&query_context(&view, &config), &incoming, &mut worker, &mut Vec::new());
-            let recorded: String =
-                log.take_queued().iter().map(|(it, ..)| it.name.as_str()).collect();
-            assert_eq!(recorded, expected, "{name}");
+            let queued = log.take_queued();
+            let recorded = queued.iter().map(|(it, ..)| {
+                it.missing_tag.as_ref().map_or(it.name.as_str(), |tag| tag.as_str())
+            });
+            assert_eq!(recorded.collect::<Vec<_>>().join(" "), expected, "{name}");
         }
     }
 }

@@ -342,9 +342,9 @@ impl PoolHandle {
     /// Offers a report of this agent's problems to the servers.
     pub(crate) async fn publish_problems(&self, report: ProblemReport) {
         let Some(pool) = &self.pool else { return };
-        let tag = report.tag.clone();
+        let (tag, notices) = (report.tag.clone(), report.notices_tag.clone());
         pool.set_problems(report);
-        self.set_tags([(MemberTags::PROBLEMS, Some(tag))]).await;
+        self.set_tags([(MemberTags::PROBLEMS, Some(tag)), (MemberTags::NOTICES, notices)]).await;
     }
 
     pub(crate) async fn fetch_problems(&self, member: &Member) -> Option<ProblemReport> {

@@ -78,7 +78,9 @@ impl ClusterDiagnostics {
     ) -> Option<ConsumerRecords> {
         let (log, view, now) = (self.consumers.as_ref()?, self.reader.load_full(), clock::now());
         let is_selected = |it: &LookupName| {
-            if services.is_empty() {
+            if it.missing_tag.is_some() {
+                false
+            } else if services.is_empty() {
                 !exists(&view, it)
             } else {
                 !it.is_query && services.contains(&it.name)
@@ -114,14 +116,14 @@ impl ClusterDiagnostics {
 fn service_of_query(view: &View, query: &LookupName) -> Option<LookupName> {
     let resolved =
         query.is_query.then(|| view.resolve_prepared_query(query.name.folded()))?.ok()??;
-    Some(LookupName { name: ServiceName::new(&resolved.filter.service).ok()?, is_query: false })
+    Some(LookupName::new(ServiceName::new(&resolved.filter.service).ok()?, false))
 }
 
 fn exists(view: &View, name: &LookupName) -> bool {
     if name.is_query {
         service_of_query(view, name).is_some()
     } else {
-        view.service(name.name.folded()).is_some()
+        name.missing_tag.is_none() && view.service(name.name.folded()).is_some()
     }
 }
 

@@ -12,6 +12,8 @@ mod history;
 mod missing_rules;
 mod timeline;
 
+pub(crate) mod listeners;
+
 pub(crate) mod problems;
 
 pub(crate) mod reachability;

@@ -71,7 +71,7 @@ impl ProblemExchange {
                     Arc::new(ProblemReport::new(vec![describe_lost_member(member)]))
                 }
                 _ if !self.is_other_live_member(member) => continue,
-                Some(ProblemReport::EMPTY_TAG) => continue,
+                Some(_) if !has_report(member) => continue,
                 Some(tag) => (fetched.get(&member.name).cloned())
                     .unwrap_or_else(|| Arc::new(ProblemReport::from_tag(tag))),
                 None => {
@@ -181,11 +181,11 @@ impl ProblemExchange {
     fn find_outdated_reports(&self, members: &[Member]) -> Vec<Member> {
         let mut fetched = lock(&self.fetched);
         let (mut previous, mut outdated) = (std::mem::take(&mut *fetched), Vec::new());
-        for member in members.iter().filter(|it| self.is_other_live_member(it)) {
-            let tag = member.tags.problems().filter(|tag| *tag != ProblemReport::EMPTY_TAG);
-            let Some(tag) = tag else { continue };
+        for member in members.iter().filter(|it| has_report(it) && self.is_other_live_member(it)) {
+            let tags = (member.tags.problems(), member.tags.notices());
             let report = previous.remove(&member.name);
-            if report.as_ref().is_none_or(|report| report.tag != tag) {
+            if report.as_ref().is_none_or(|it| (Some(&*it.tag), it.notices_tag.as_deref()) != tags)
+            {
                 outdated.push(member.clone());
             }
             fetched.extend(report.map(|report| (member.name.clone(), report)));
@@ -197,6 +197,11 @@ impl ProblemExchange {
         self.reader.load().confirmed_status(member) == MemberStatus::Alive
             && member.name != self.node
     }
+}
+
+fn has_report(member: &Member) -> bool {
+    member.tags.problems().is_some_and(|tag| tag != ProblemReport::EMPTY_TAG)
+        || member.tags.notices().is_some()
 }
 
 /// Describes a certificate of the cluster CA that is past two thirds of its lifetime.

@@ -179,8 +179,10 @@ pub(crate) fn write_keyrings(
 
 fn write_management_token(data_dir: &Path, token: &TokenSecret) -> io::Result<()> {
     let line = format!("{}\n", token.as_str());
-    durable::write_atomically(&data_dir.join("management.token"), line.as_bytes())
+    durable::write_atomically(&data_dir.join(MANAGEMENT_TOKEN_FILE), line.as_bytes())
 }
+
+pub(crate) const MANAGEMENT_TOKEN_FILE: &str = "management.token";
 
 /// Stores a new certificate. The local clock times its renewal, so that a skewed clock cannot make
 /// the agent renew continuously.

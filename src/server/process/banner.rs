@@ -4,9 +4,10 @@
 use std::fmt::{Display, Write as _};
 use std::io::{IsTerminal as _, Write as _};
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::util::terminal::escape_for_terminal;
+use lictor_base::util::terminal::{escape_for_terminal, format_flag, quote_for_shell};
 use lictor_config::UiSettings;
 
 use crate::process::notify;
@@ -65,6 +66,20 @@ pub(crate) fn print_ready_line(http: &[String], dns: &[SocketAddr], ui: &UiSetti
         print_and_flush_stdout(&format!("==> web UI: {origin}{}\n", ui.content_path));
     }
     notify::send_ready();
+}
+
+/// Prints how to continue after `-init` has created a cluster.
+pub(crate) fn print_first_steps(token_file: &Path, http: &[String]) {
+    let origin = http.iter().find_map(|it| browser_origin(it)).or_else(|| http.first().cloned());
+    let origin = origin.filter(|it| it != "http://127.0.0.1:8500");
+    let flag = origin.map(|it| format_flag("http-addr", &it)).unwrap_or_default();
+    let path = std::path::absolute(token_file).unwrap_or_else(|_| token_file.to_owned());
+    let path = path.to_string_lossy();
+    print_and_flush_stdout(&format!(
+        "==> The management token is in {path}; keep a copy in a safe place.\n\
+         ==> To add a machine, run: export CONSUL_HTTP_TOKEN_FILE={}; lictor invite{flag}\n",
+        quote_for_shell(&path)
+    ));
 }
 
 /// Returns the origin at which a local browser can reach `listener`, or `None` for a Unix socket.

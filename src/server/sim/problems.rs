@@ -4,20 +4,27 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use fastrand::Rng;
-use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::name::ServiceName;
+use lictor_base::model::report::agent_problem::{AgentProblem, ServiceNotice};
 use lictor_base::problems::ProblemSource;
 use tokio::time::{Instant, sleep};
 
 use crate::sim::hosts::Hosts;
 
-/// Keeps raising, changing and ending a problem at random agents.
+/// Keeps raising, changing and ending a problem and a notice at random agents.
 pub(super) async fn change_problems(hosts: Hosts, mut rng: Rng) {
     loop {
         sleep(Duration::from_millis(rng.u64(..2_000))).await;
         let Some(handle) = hosts.random_agent(&mut rng) else { continue };
-        let problem = AgentProblem::warning("workload", &format!("cause {}", rng.u8(..3)), "wait");
-        let problem = rng.bool().then_some(problem);
-        handle.run_in_process(async { handle.agent.problems().own.set(SOURCE, problem) }).await;
+        let number = rng.u8(..3);
+        let (service, text) = (ServiceName::new("workload").unwrap(), format!("cause {number}"));
+        let problem = rng.bool().then(|| AgentProblem::warning("workload", &text, "wait"));
+        let notice = (number != 0).then_some(ServiceNotice { service, instance: None, text });
+        let change = async {
+            handle.agent.problems().own.set(SOURCE, problem);
+            handle.agent.problems().own.set_notices(SOURCE, Vec::from_iter(notice));
+        };
+        handle.run_in_process(change).await;
     }
 }
 
@@ -63,12 +70,16 @@ fn find_wrong_report(hosts: &Hosts) -> Option<String> {
     for handle in &running {
         let problems = handle.agent.problems().own.of_source(SOURCE);
         expected.extend(problems.iter().map(|it| format!("{}: {it}", handle.name())));
+        let notices = handle.agent.problems().own.to_report().notices;
+        expected.extend(notices.iter().map(|it| format!("{}: {it:?}", handle.name())));
     }
     running.iter().filter(|handle| handle.agent.raft().is_some()).find_map(|server| {
         let mut actual = BTreeSet::new();
         for it in server.agent.problems().reports() {
             let problems = it.report.problems.iter().filter(|it| it.vanished_from.is_none());
             actual.extend(problems.map(|problem| format!("{}: {problem}", it.node)));
+            actual
+                .extend(it.report.notices.iter().map(|notice| format!("{}: {notice:?}", it.node)));
         }
         (actual != expected)
             .then(|| format!("{} reports {actual:?}, not {expected:?}", server.name()))

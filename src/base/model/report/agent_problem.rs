@@ -1,14 +1,14 @@
 //! Defines a problem that an agent detects in itself and reports to the servers.
 
 use std::fmt;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::hash::{DefaultHasher, Hash, Hasher as _};
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::limits::{
     PROBLEM_REPORT_BYTES_MAX, PROBLEM_TEXT_CHARS_MAX, PROBLEMS_REPORTED_MAX,
 };
-use crate::model::name::NodeName;
+use crate::model::name::{NodeName, ServiceId, ServiceName};
 use crate::model::time::Now;
 use crate::util::redact::redact;
 use crate::util::terminal::escape_for_terminal;
@@ -66,6 +66,16 @@ pub enum ProblemSeverity {
     Warning,
 }
 
+/// A probable mistake that concerns one service. Unlike a problem, it raises no alarm.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ServiceNotice {
+    pub service: ServiceName,
+    /// The affected instance on the reporting agent's node, unless the whole service is affected.
+    pub instance: Option<ServiceId>,
+    /// It must not contain a counter or an age.
+    pub text: String,
+}
+
 /// The bounded list of an agent's problems, which servers fetch from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -74,6 +84,9 @@ pub struct ProblemReport {
     /// a checksum, or [`ProblemReport::EMPTY_TAG`].
     pub tag: String,
     pub problems: Vec<AgentProblem>,
+    pub notices: Vec<ServiceNotice>,
+    /// A checksum of the notices, if there are any.
+    pub notices_tag: Option<String>,
 }
 
 impl ProblemReport {
@@ -83,7 +96,7 @@ impl ProblemReport {
     #[must_use]
     pub fn new(mut problems: Vec<AgentProblem>) -> Self {
         let initial = match problems.iter().map(|it| it.severity).min() {
-            None => return Self { tag: Self::EMPTY_TAG.to_owned(), problems },
+            None => return Self { tag: Self::EMPTY_TAG.to_owned(), ..Self::default() },
             Some(ProblemSeverity::Critical) => 'c',
             Some(ProblemSeverity::Warning) => 'w',
         };
@@ -105,9 +118,21 @@ impl ProblemReport {
                 ..AgentProblem::warning("", &cause, "see its log")
             });
         }
-        let mut hasher = DefaultHasher::new();
-        problems.hash(&mut hasher);
-        Self { tag: format!("{initial}{:x}", hasher.finish() >> 16), problems }
+        Self { tag: format!("{initial}{}", checksum(&problems)), problems, ..Self::default() }
+    }
+
+    /// Adds as many notices as fit.
+    #[must_use]
+    pub fn with_notices<'a>(mut self, notices: impl Iterator<Item = &'a ServiceNotice>) -> Self {
+        let mut bytes = 0;
+        let fitting = notices.take_while(|it| {
+            let id = it.instance.as_ref().map_or("", ServiceId::as_str);
+            bytes += it.service.as_str().len() + id.len() + it.text.len();
+            bytes <= NOTICES_BYTES_MAX
+        });
+        self.notices = fitting.cloned().collect();
+        self.notices_tag = (!self.notices.is_empty()).then(|| checksum(&self.notices));
+        self
     }
 
     /// Returns a substitute for a report that is known only by its tag.
@@ -115,7 +140,8 @@ impl ProblemReport {
     pub fn from_tag(tag: &str) -> Self {
         let new = if tag.starts_with('c') { AgentProblem::critical } else { AgentProblem::warning };
         let cause = "the agent has a problem, but this server has not received the details";
-        Self { tag: tag.to_owned(), problems: vec![new("", cause, "see its log")] }
+        let problems = (tag != Self::EMPTY_TAG).then(|| new("", cause, "see its log"));
+        Self { tag: tag.to_owned(), problems: Vec::from_iter(problems), ..Self::default() }
     }
 }
 
@@ -168,6 +194,15 @@ pub(crate) fn to_safe_line(text: &str) -> String {
     line
 }
 
+fn checksum(value: &impl Hash) -> String {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    format!("{:x}", hasher.finish() >> 16)
+}
+
+/// Together with the problems, the notices must fit in a gossip frame.
+const NOTICES_BYTES_MAX: usize = 4_096;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -192,6 +227,9 @@ mod tests {
     #[ignore = "slow"]
     fn largest_report_fits_in_a_gossip_frame() {
         let report = ProblemReport::new(numbered(200, &"🦀".repeat(10_000)));
+        let service = ServiceName::new("a").unwrap();
+        let notice = ServiceNotice { service, instance: None, text: "x".repeat(70) };
+        let report = report.with_notices(std::iter::repeat(&notice));
         let bytes = rmp_serde::to_vec_named(&report).unwrap().len();
         assert!(bytes < crate::model::limits::GOSSIP_FRAME_BYTES_MAX - 8_192, "{bytes}");
     }

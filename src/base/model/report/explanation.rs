@@ -88,6 +88,9 @@ pub struct NameReport {
     pub zone: ZoneReport,
     /// What the name refers to within its zone, such as ``service `web`, tag `v1` ``.
     pub meaning: String,
+    /// The requested service, if the viewer may see one of its instances.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub service: Option<String>,
     /// Human-readable lookup result, such as the number of eligible instances.
     pub outcome: String,
     /// The catalog revision at which the data for this name last changed, or `None` if the data

@@ -17,6 +17,7 @@ use crate::api::agent::AgentSelf;
 use crate::arguments::too_many_args_error;
 use crate::client::{AgentClient, ClientFlags};
 use crate::discovery::consumers;
+use crate::discovery::notices::{fetch_notices, print_notices};
 use crate::discovery::status::fetch::{
     FAIL_OPEN_PATH, fetch_details, fetch_if_available, fetch_other_problems, fetch_summary, get,
 };
@@ -207,6 +208,7 @@ fn print_service(
         return Err(unknown_service_error(name, services.keys().map(String::as_str)));
     };
     service.count_failed_starts();
+    service.notices = fetch_notices(client, name);
     // A held instance need not be registered. Consul and older servers lack this route.
     let request = get("/v1/catalog/failover").with_param("name", Some(folded));
     let failovers: Vec<FailoverReport> = client.fetch_json(&request).unwrap_or_default();
@@ -235,6 +237,7 @@ fn print_service(
             format!("{}\n\n{table}", render_headline(service, palette))
         }
     })?;
+    print_notices(&service.notices, output);
     consumers::print_summary(client, (!flags.check).then_some(name), output)?;
     Ok(result)
 }

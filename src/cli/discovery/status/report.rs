@@ -89,6 +89,9 @@ pub(super) struct ServiceStatusReport {
     /// Known only in the report on one service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) holds: usize,
+    /// Known only in the report on one service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) notices: Vec<String>,
 }
 
 #[derive(Default, Deserialize, Serialize)]
@@ -254,7 +257,7 @@ impl StatusReport {
             });
             let status = instances.first().map_or(HealthSeverity::Passing, |first| first.status);
             let state = ServiceState::Healthy;
-            ServiceStatusReport { service, status, instances, state, holds: 0 }
+            ServiceStatusReport { service, status, instances, state, holds: 0, notices: Vec::new() }
         });
         let mut services: Vec<ServiceStatusReport> = services.collect();
         services

@@ -7,6 +7,7 @@ use lictor_dns::responder::explain::render_explanation;
 use serde_json::Value;
 
 use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::discovery::notices::{fetch_notices, print_notices};
 use crate::dns::dig::Flags;
 use crate::error::CliError;
 use crate::output::Output;
@@ -43,7 +44,11 @@ pub(super) fn run(
         return output.print_json(&decode_json::<Value>(ERROR_CONTEXT, &body)?);
     }
     let explanation: DnsExplanation = decode_json(ERROR_CONTEXT, &body)?;
-    output.render_and_print_escaped(&explanation, render_explanation)
+    output.render_and_print_escaped(&explanation, render_explanation)?;
+    for service in explanation.names.iter().filter_map(|it| it.service.as_ref()) {
+        print_notices(&fetch_notices(&client, service), output);
+    }
+    Ok(())
 }
 
 /// Prefix of error messages.

@@ -377,7 +377,9 @@ fn stale_health_caveat(instance: &Instance) -> String {
 
 /// Lists the tags of an instance, truncating long ones.
 fn describe_tags(tags: &[Tag]) -> String {
-    let parts: Vec<_> = tags.iter().map(|tag| shorten_for_display(tag.as_str())).collect();
+    // Without quotes, one tag with a comma would look like two.
+    let quote = |tag: String| if tag.contains(',') { format!("`{tag}`") } else { tag };
+    let parts: Vec<_> = tags.iter().map(|tag| quote(shorten_for_display(tag.as_str()))).collect();
     format!("its tags are {}", parts.join(", "))
 }
 

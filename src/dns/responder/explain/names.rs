@@ -71,17 +71,23 @@ impl LookupObserver for NameTrace {
             | NameKind::Elsewhere => Vec::new(),
         };
         let mut outcome = describe::describe_outcome(outcome, &drafts, &self.viewer);
-        if let NameKind::Service(ServiceLookup { name, .. })
-        | NameKind::Instance { service: name, .. } = &target.kind
-            && view.is_service_overlaid(name)
-            && !drafts.is_empty()
-        {
+        let service = match &target.kind {
+            NameKind::Service(ServiceLookup { name, .. })
+            | NameKind::Instance { service: name, .. }
+                if !drafts.is_empty() =>
+            {
+                Some(name.to_string())
+            }
+            _ => None,
+        };
+        if service.as_ref().is_some_and(|name| view.is_service_overlaid(name)) {
             outcome.push_str("; this agent overrides the catalog because of an outage");
         }
         let report = NameReport {
             name: zone::format_name(&answer_context.question.name.to_name()),
             zone: describe::zone_report(target.zone),
             meaning: describe::describe_query_name_meaning(target),
+            service,
             outcome,
             revision: revision.map(|revision| revision.0),
             instances: Vec::new(),

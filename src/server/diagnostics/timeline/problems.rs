@@ -1,4 +1,4 @@
-//! Records the start and the end of problems, and reports the vanished names that clients request.
+//! Records the start and the end of problems, and reports the vanished names and tags in use.
 //!
 //! A lookup reaches only one server, so each reports its own findings like any agent's problems.
 
@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_api::{AgentReport, ClusterSummary};
+use lictor_api::{AgentBackend as _, AgentReport, ClusterSummary};
+use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
-use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::agent_problem::{AgentProblem, ServiceNotice};
 use lictor_base::model::report::consumers::{
     ConsumerOrigin, ConsumerRecord, LookupName, LookupProtocol,
 };
@@ -22,6 +23,8 @@ use lictor_base::util::lock::lock;
 use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;
+use lictor_state::catalog::selection::InstanceCriteria;
+use lictor_state::catalog::timeline::WithdrawnTags;
 use tokio::time::timeout;
 
 use crate::api_backend::RunningAgentHandle;
@@ -34,14 +37,22 @@ impl TimelineRecorder {
         loop {
             let _ = timeout(POLL_INTERVAL, self.dismissed.notified()).await;
             let (view, now) = (self.reader.load_full(), clock::now());
-            let is_missing =
-                |it: &LookupName| !it.is_query && view.service(it.name.folded()).is_none();
+            let is_missing = |it: &LookupName| {
+                !it.is_query
+                    && (it.missing_tag.is_some() || view.service(it.name.folded()).is_none())
+            };
             let (lookups, problems) = block_in_place(|| {
                 let lookups =
                     handle.diagnostics.consumers.as_ref().map(|it| it.list(is_missing, now));
                 (lookups.unwrap_or_default(), list_problems(handle))
             });
+            let (tagged, lookups): (Vec<_>, _) =
+                lookups.into_iter().partition(|it| it.name.missing_tag.is_some());
             let vanished = self.update(|state| {
+                let settings = handle.dns_settings();
+                let notices =
+                    find_vanished_tags(&state.deriver.tags, &view, &settings, tagged, now);
+                handle.problems.own.set_notices(ProblemSource::VanishedNames, notices);
                 if let Some(problems) = problems {
                     state.record_problems(problems, now);
                 }
@@ -162,7 +173,7 @@ fn find_vanished_names(
             Some(MaintenanceTarget::Service(name.name.clone())),
         ];
         let is_planned = targets.iter().flatten().any(|it| view.maintenance(it).is_some());
-        if !is_planned && age < LOOKUP_AGE_MAX && (age + grace..ABSENCE_MAX).contains(&absence) {
+        if !is_planned && is_still_requested(age, absence, grace) {
             names.entry(name.name).or_insert((removal, BTreeSet::new())).1.insert(
                 match consumer.origin {
                     ConsumerOrigin::Node(node) => node.to_string(),
@@ -187,6 +198,45 @@ fn find_vanished_names(
         (name, problem)
     });
     problems.collect()
+}
+
+/// Omits the services that have no instance in DNS at all, because those are down.
+fn find_vanished_tags(
+    withdrawn: &WithdrawnTags,
+    view: &View,
+    settings: &DnsSettings,
+    lookups: Vec<ConsumerRecord>,
+    now: Now,
+) -> Vec<ServiceNotice> {
+    let requested = lookups.into_iter().filter_map(|ConsumerRecord { name, age, .. }| {
+        let (tag, age) = (name.missing_tag?, age?);
+        let absence = now.since(withdrawn.withdrawn_at(&name.name, &tag)?);
+        is_still_requested(age, absence, DNS_GRACE).then_some((name.name, tag))
+    });
+    let (acl, policy) = (&Authorizer::allow_all(), &*settings.selection);
+    let only_passing = settings.only_passing;
+    let notices = requested.collect::<BTreeSet<_>>().into_iter().filter_map(|(name, tag)| {
+        let entry = view.service(name.folded())?;
+        let resolves = |tag| {
+            let criteria = InstanceCriteria { acl, tag, port_name: None, only_passing, policy };
+            entry.instances.values().any(|it| criteria.makes_name_resolve(it))
+        };
+        let text = format!(
+            "No healthy instance of `{name}` has the tag `{tag}` any more, but DNS clients still \
+             request it"
+        );
+        (resolves(None) && !resolves(Some(&tag))).then_some(ServiceNotice {
+            service: name,
+            instance: None,
+            text,
+        })
+    });
+    notices.collect()
+}
+
+/// Takes the ages of the last lookup and of the removal.
+fn is_still_requested(age: Duration, absence: Duration, grace: Duration) -> bool {
+    age < LOOKUP_AGE_MAX && (age + grace..ABSENCE_MAX).contains(&absence)
 }
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(3);

@@ -15,6 +15,7 @@ mod leader_loss;
 
 mod sessions;
 
+mod notices;
 mod outage;
 
 mod outdated;

@@ -6,6 +6,7 @@
 
 mod cause;
 mod rows;
+mod tags;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use lictor_base::model::report::timeline::{
 
 use self::cause::{describe_change, find_cause};
 pub use self::rows::RowChange;
+pub use self::tags::WithdrawnTags;
 use crate::catalog::diff::diff_rows;
 use crate::catalog::failover::FailoverRecords;
 use crate::catalog::reply::{Changes, InvalidatedSession, Topic};
@@ -48,6 +50,7 @@ pub struct CatalogVersion {
 #[derive(Default)]
 pub struct EventDeriver {
     pub previous: CatalogVersion,
+    pub tags: WithdrawnTags,
     tallies: BTreeMap<ServiceName, Tally>,
 }
 
@@ -103,7 +106,7 @@ impl EventDeriver {
         let touched = (version.is_successor && !is_restore).then_some(&*version.touched_services);
         for (name, old, new) in diff_rows(&before.services, &version.services, touched) {
             let tally = self.tallies.entry(name.clone()).or_default();
-            let listed = tally.record_changes(name, [old, new], version);
+            let listed = tally.record_changes(name, [old, new], version, &mut self.tags);
             if new.is_none() {
                 self.tallies.remove(name);
             }
@@ -145,6 +148,7 @@ impl Tally {
         name: &ServiceName,
         entries: [Option<&ServiceEntry>; 2],
         version: &CatalogVersion,
+        tags: &mut WithdrawnTags,
     ) -> Vec<ServiceEvent> {
         let [before, after] =
             entries.map(|it| it.map(|it| it.instances.clone()).unwrap_or_default());
@@ -152,6 +156,9 @@ impl Tally {
         for (key, old, new) in diff_rows(&before, &after, None) {
             self.count(old, -1);
             self.count(new, 1);
+            if let Some(old) = old {
+                tags.record_change(old, new, version.at.time);
+            }
             let ended_by = self.ended_by.remove(key);
             if new.is_some_and(|it| it.checks().any(|check| check.is_ending_maintenance())) {
                 // The agent may add its own check before it passes on the request.

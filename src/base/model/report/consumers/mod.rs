@@ -32,6 +32,17 @@ pub struct LookupName {
     pub name: ServiceName,
     /// Whether `name` is that of a prepared query, which a server maps to its service.
     pub is_query: bool,
+    /// A case-folded tag for which DNS found no instance. Such a lookup is also recorded without the
+    /// tag. The pointer is thin, because each cached answer contains this type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_tag: Option<Arc<String>>,
+}
+
+impl LookupName {
+    #[must_use]
+    pub fn new(name: ServiceName, is_query: bool) -> Self {
+        Self { name, is_query, missing_tag: None }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

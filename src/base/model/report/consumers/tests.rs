@@ -3,7 +3,7 @@ use crate::fixture::scaled;
 use crate::model::limits::SERVICE_CONSUMERS_MAX;
 
 fn service(name: &str) -> LookupName {
-    LookupName { name: ServiceName::new(name).unwrap(), is_query: false }
+    LookupName::new(ServiceName::new(name).unwrap(), false)
 }
 
 fn address(number: u32) -> IpAddr {

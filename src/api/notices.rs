@@ -1,0 +1,58 @@
+//! Words the findings that `status` prints without raising an alarm.
+
+use std::collections::BTreeSet;
+
+use lictor_base::model::cluster::member::{Member, MemberStatus};
+use lictor_base::model::name::ServiceName;
+use lictor_base::model::report::agent_problem::ServiceNotice;
+use lictor_state::acl::Authorizer;
+
+use crate::summary::{AgentReport, list_names};
+
+/// Returns all notices about `service`. Without a service, returns those that concern no instance.
+pub(crate) fn list_service_notices(
+    reports: &[AgentReport],
+    service: Option<&ServiceName>,
+    acl: &Authorizer,
+) -> Vec<String> {
+    let mut lines = BTreeSet::new();
+    for AgentReport { node, report, .. } in reports {
+        for ServiceNotice { service: name, instance, text } in &report.notices {
+            let is_selected = service.map_or(instance.is_none(), |it| it == name);
+            lines.extend(match instance {
+                _ if !is_selected || !acl.can_read_service(name) => None,
+                Some(id) => acl.can_read_node(node).then(|| format!("{id} on {node}: {text}")),
+                None => Some(text.clone()),
+            });
+        }
+    }
+    let omitted = lines.len().saturating_sub(NOTICES_LISTED_MAX);
+    let rest = (0 < omitted).then(|| format!("{omitted} more notices are in the agents' logs"));
+    lines.into_iter().take(NOTICES_LISTED_MAX).chain(rest).collect()
+}
+
+/// Names the agents whose ACL settings are weaker than those of this server, the first of `members`,
+/// and those that have ACLs although it has none.
+pub(crate) fn describe_acl_differences(members: &[Member], acl: &Authorizer) -> Vec<String> {
+    let Some(own) = members.first().map(|it| &it.tags) else { return Vec::new() };
+    let describe = |text: &str, differs: &dyn Fn(&Member) -> bool| {
+        let agents = members.iter().filter(|it| it.status == MemberStatus::Alive && differs(it));
+        let names = agents.map(|it| &it.name).filter(|it| acl.can_read_node(it));
+        Some(format!("{text}: {}", list_names(names.collect())?))
+    };
+    let notices = [
+        describe("Agents without `acl.enabled`, whose DNS reveals all services", &|it| {
+            own.has_acls() && !it.tags.has_acls()
+        }),
+        describe(
+            "Agents without `acl.default_policy = \"deny\"`, whose DNS reveals what the servers hide",
+            &|it| !own.allows_by_default() && it.tags.has_acls() && it.tags.allows_by_default(),
+        ),
+        describe("Agents with `acl.enabled`, which a server lacks", &|it| {
+            !own.has_acls() && it.tags.has_acls()
+        }),
+    ];
+    notices.into_iter().flatten().collect()
+}
+
+const NOTICES_LISTED_MAX: usize = 5;
