@@ -30,7 +30,7 @@ use lictor_base::model::report::history::{HistoryEntry, HistoryLog};
 use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
-use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel};
+use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadOutcome};
 use lictor_state::acl::{
     AclsDisabled, Authorizer, DefaultPolicy, Denial, MissingRule, TokenResolver,
 };
@@ -182,8 +182,8 @@ impl OutageHistory for StubBackend {
 }
 
 impl AgentBackend for StubBackend {
-    fn reload_config(&self, _: ReloadReport) -> BackendFuture<'_, Vec<ConfigChange>> {
-        Box::pin(async { Ok(Vec::new()) })
+    fn reload_config(&self, _: ReloadReport) -> BackendFuture<'_, ReloadOutcome> {
+        Box::pin(async { Ok(ReloadOutcome::default()) })
     }
     fn summarize_config(&self, _: OutlineSource) -> BackendFuture<'_, ConfigOutline> {
         Box::pin(async { Ok(ConfigOutline::default()) })

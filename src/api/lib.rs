@@ -93,7 +93,7 @@ use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest};
 use lictor_base::model::report::history::HistoryLog;
 use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::time::Now;
-use lictor_config::{ConfigChange, ConfigOutline, DownPolicy, LogLevel, UiSettings};
+use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadOutcome, UiSettings};
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::acl::{Authorizer, DefaultPolicy, MissingRule, TokenResolver};
 use lictor_state::catalog::Command;
@@ -142,7 +142,7 @@ pub type FanOutFuture<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> +
 /// The operations that the API needs from the running agent.
 pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
     /// Reloads the configuration. The list of changes is empty unless `report` requests it.
-    fn reload_config(&self, report: ReloadReport) -> BackendFuture<'_, Vec<ConfigChange>>;
+    fn reload_config(&self, report: ReloadReport) -> BackendFuture<'_, ReloadOutcome>;
     /// Returns a summary of the running or on-disk configuration, without secrets.
     fn summarize_config(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline>;
     /// Leaves the cluster and shuts down gracefully. Resolves once other members know of the leave.
@@ -263,7 +263,7 @@ pub enum OutlineSource {
 /// Selects the result of a reload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReloadReport {
-    /// Only success or failure.
+    /// Only success or failure, and the warnings.
     Nothing,
     /// Also the changes. Comparing large zones takes seconds.
     Changes,

@@ -59,9 +59,6 @@ pub(crate) fn read_kubernetes_clusters(
 ) -> Vec<KubernetesConfig> {
     let mut clusters: Vec<KubernetesConfig> = Vec::new();
     for block in labeled_blocks(root, "kubernetes") {
-        if !config.server {
-            diagnostics.warn(&block.location, "`kubernetes` has no effect on a client agent");
-        }
         let error = match NodeName::new(&block.key) {
             Ok(node) if clusters.iter().all(|it| it.node != node) => {
                 clusters.push(read_cluster(diagnostics, node, &block.value, config));

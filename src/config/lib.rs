@@ -88,7 +88,7 @@ pub use self::network::join::{JoinSettings, SeedAddress};
 pub use self::network::join_provider::{AwsAddressType, AwsCredentials, AwsProvider, JoinProvider};
 pub use self::network::own_addresses::AddressTemplates;
 pub use self::network::template::NetworkInterfaces;
-pub use self::outline::{ConfigChange, ConfigOutline};
+pub use self::outline::{ConfigChange, ConfigOutline, ReloadOutcome};
 pub use self::schema::keys::is_supported_key;
 pub use self::security::encryption::GossipEncryption;
 pub use self::security::enrolment::{
@@ -101,7 +101,6 @@ pub use self::telemetry::StatsdSettings;
 pub use self::web_ui::UiSettings;
 
 use lictor_base::model::cluster::enrolment::AgentCredentials;
-use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::util::redact::redact;
 use lictor_state::catalog::archive::AclRuleParser;
 
@@ -202,14 +201,13 @@ pub fn validate(sources: &ConfigSources) -> Result<ValidatedConfig, ConfigLoadEr
     Ok(ValidatedConfig { loaded: analysis.into_result()?, startup_blockers: diagnostics })
 }
 
-/// Loads only the service definitions from the sources.
+/// Loads sources of which only the service definitions are needed.
 ///
 /// # Errors
 /// Fails like [`load`], except that settings required to start an agent may be missing.
-pub fn load_services(sources: &ConfigSources) -> Result<Vec<ServiceDefinition>, ConfigLoadError> {
+pub fn load_services(sources: &ConfigSources) -> Result<LoadedConfig, ConfigLoadError> {
     load_and_collect_errors(Diagnostics::new(InputOrigin::Operator), sources, LoadPurpose::Services)
         .into_result()
-        .map(|loaded| loaded.config.services)
 }
 
 /// The parsed configuration together with all of its errors and warnings.
@@ -251,6 +249,11 @@ fn analyze(
     let config = build::build_config(&mut diagnostics, dev, &merged.root, enrolment);
     if !config.server {
         security::auto_encrypt::report_auto_config(&mut diagnostics, &merged.root, purpose);
+        // Otherwise, the files may belong to an agent with the flag `-server`.
+        let is_agent = matches!(purpose, LoadPurpose::Agent | LoadPurpose::Enrolled(_));
+        if is_agent || merged.root.get("server").is_some() {
+            build::roles::warn_of_server_settings(&mut diagnostics, &merged.root);
+        }
     }
     let exposure_warnings = config.unprotected_listener_warnings();
     let permission_warnings = merged

@@ -26,6 +26,17 @@ pub struct ConfigOutline {
     items: BTreeMap<String, Vec<(String, String)>>,
     /// Settings set by command-line flags, which files cannot override.
     fixed: BTreeSet<String>,
+    /// The warnings about the files, in the preview of a reload.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// The result of a successful reload.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ReloadOutcome {
+    pub changes: Vec<ConfigChange>,
+    pub warnings: Vec<String>,
 }
 
 /// An added, changed or removed item in a configuration diff, or a zone that a reload rejected.

@@ -6,6 +6,7 @@
     reason = "`ConfigError` already includes the path and adds its own hints"
 )]
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
@@ -180,15 +181,16 @@ impl MergedSources {
         files.sort();
         for file in files {
             match (format.or_else(|| format_from_extension(&file)), fs::metadata(&file)) {
-                // Skip a file without a configuration extension with a warning. It is never opened,
-                // so it causes no error even if it is unreadable.
+                (_, Ok(metadata)) if metadata.is_dir() => {
+                    let text = format!("{}: skipped, subdirectories are not read", file.display());
+                    self.warnings.extend(may_contain_configuration(&file).then_some(text));
+                }
+                (None, _) if file.extension().is_some_and(is_companion_extension) => {}
+                // Such a file is never opened, so it causes no error even if it is unreadable.
                 (None, _) => self.warnings.push(format!(
                     "{}: skipped, its name does not end in `.json` or `.hcl`",
                     file.display()
                 )),
-                (Some(_), Ok(metadata)) if metadata.is_dir() => self
-                    .warnings
-                    .push(format!("{}: skipped, subdirectories are not read", file.display())),
                 (Some(format), Ok(_)) => self.add_file(&file, format),
                 (Some(_), Err(error)) => self.errors.push(io_error(&file, &error)),
             }
@@ -324,16 +326,6 @@ fn missing_definition_block(document: &ConfigValue) -> Option<&'static str> {
     (has_key("name") && !has_agent_setting).then_some(block)
 }
 
-/// Returns whether `key` is in a service block, and is another tool's name for a health check.
-fn is_check_synonym(block: &str, key: &str) -> bool {
-    let key = key.replace(['_', '-'], "").to_ascii_lowercase();
-    ["service", "services"].iter().any(|name| name.eq_ignore_ascii_case(block))
-        && matches!(
-            key.trim_end_matches('s'),
-            "health" | "healthcheck" | "healthprobe" | "probe" | "livenessprobe" | "readinessprobe"
-        )
-}
-
 /// Converts a schema violation to the error reported for configuration files.
 pub(crate) fn to_config_error(violation: &SchemaError) -> ConfigError {
     let path: String = violation.path.join(".").chars().take(KEY_PRINTED_CHARS_MAX).collect();
@@ -342,9 +334,6 @@ pub(crate) fn to_config_error(violation: &SchemaError) -> ConfigError {
             let error =
                 ConfigError::at(&violation.location, format!("invalid config key `{path}`"));
             match (nearest, is_object, violation.path.as_slice()) {
-                (_, _, [block, key]) if is_check_synonym(block, key) => {
-                    error.with_hint("did you mean `check`?")
-                }
                 (Some(nearest), _, _) => error.with_hint(format!("did you mean `{nearest}`?")),
                 (None, true, [block, label]) if is_service_or_check_key(block) => error.with_hint(
                     format!("a block label does not set the name; write `{block} {{ name = \"{label}\" … }}`"),
@@ -414,6 +403,19 @@ fn format_from_extension(path: &Path) -> Option<ConfigFormat> {
         "hcl" => Some(ConfigFormat::Hcl),
         _ => None,
     }
+}
+
+/// Ignores hidden directories, to which the files of a Kubernetes volume link.
+fn may_contain_configuration(dir: &Path) -> bool {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten().take(CONFIG_FILES_MAX);
+    let mut paths = [dir.to_owned()].into_iter().chain(entries.map(|entry| entry.path()));
+    !dir.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."))
+        && paths.any(|path| format_from_extension(&path).is_some())
+}
+
+/// Returns whether such files commonly accompany a configuration.
+fn is_companion_extension(extension: &OsStr) -> bool {
+    ["pem", "crt", "key", "env", "token", "sh"].iter().any(|it| extension == *it)
 }
 
 /// Returns a location that refers to the whole file.

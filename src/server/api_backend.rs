@@ -25,7 +25,7 @@ use lictor_base::model::report::history::HistoryLog;
 use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::time::Now;
 use lictor_base::platform::host;
-use lictor_config::{ConfigChange, ConfigOutline, LogLevel, SeedAddress};
+use lictor_config::{ConfigOutline, LogLevel, ReloadOutcome, SeedAddress};
 use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
 use lictor_state::catalog::archive::RecoverySettings;
 use lictor_state::catalog::selection::DnsProfile;
@@ -58,7 +58,7 @@ use crate::watches::FailedWatches;
 /// A request to the agent's main loop, such as a reload or a shutdown.
 pub(crate) enum MainLoopRequest {
     /// Reloads the configuration and replies with the result.
-    Reload(ReloadReport, oneshot::Sender<Result<Vec<ConfigChange>, String>>),
+    Reload(ReloadReport, oneshot::Sender<Result<ReloadOutcome, String>>),
     Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
     /// Leaves the cluster and shuts down. The reply is sent once the other members have been
     /// notified.
@@ -145,7 +145,7 @@ impl OutageHistory for RunningAgentHandle {
 }
 
 impl AgentBackend for RunningAgentHandle {
-    fn reload_config(&self, report: ReloadReport) -> BackendFuture<'_, Vec<ConfigChange>> {
+    fn reload_config(&self, report: ReloadReport) -> BackendFuture<'_, ReloadOutcome> {
         Box::pin(self.send_to_main_loop(move |result| MainLoopRequest::Reload(report, result)))
     }
 

@@ -28,7 +28,7 @@ fn check_transcript_with_agent(path: &Path, settings: &str, env: &[(&str, &str)]
 
 mod without_an_agent {
     each_file! { "tests/cli", "txt", |path| super::check_transcript(path, &[("CONSUL_HTTP_ADDR", super::UNUSED_ADDRESS)]),
-        completion dev dnssec flags keygen refused refused_agents tls unreachable usage validate version
+        completion dev dnssec flags keygen mistakes refused refused_agents tls unreachable usage validate version
     }
 }
 

@@ -440,3 +440,25 @@ const SAMPLE_VALUES: &[(&str, &str)] = &[
     ("watches", "[{ type = \"nodes\" args = [\"true\"] }]"),
     ("zones_dir", "\"zones\""),
 ];
+
+#[test]
+fn reload_and_its_preview_print_the_warnings_of_validate() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().to_str().unwrap();
+    let agent = TestAgent::dev().args(["-config-dir", path]).start();
+    let twice = r#"{"service": {"name": "web"}, "service": {"name": "api"}}"#;
+    fs_err::write(dir.path().join("site.json"), twice).unwrap();
+    fs_err::write(dir.path().join("db"), "{}").unwrap();
+    let warnings = |arguments: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
+        command.args(arguments).env_clear().env("CONSUL_HTTP_ADDR", agent.http.to_string());
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let expected = warnings(&["validate", path]);
+    assert_eq!(expected.lines().count(), 2, "{expected}");
+    assert_eq!(warnings(&["reload", "-dry-run"]), expected);
+    assert_eq!(warnings(&["reload"]), expected);
+    assert_eq!(agent.http_ok("PUT", "/v1/agent/reload?changes", "").trim(), "[]");
+}

@@ -198,7 +198,7 @@ async fn bad_parameters_are_refused() {
         PUT /v1/kv/a?release=876bacbc-fc10-d865-ab0c-9d369d5ce111
           200 false
         PUT /v1/kv/a 12345678901234567
-          413 Request body(17 bytes) too large, max size: 16 bytes. The limit is the configuration's `limits.kv_max_value_size`.
+          413 Request body(17 bytes) too large, max size: 16 bytes. The limit is the servers' `limits.kv_max_value_size`.
         DELETE /v1/kv/a?recurse&cas=1
           400 Conflicting flags: cas=1&recurse=
     "#]]).await;

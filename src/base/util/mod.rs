@@ -8,6 +8,7 @@ pub mod lock;
 pub mod rate;
 pub mod redact;
 pub mod secret_name;
+pub mod synonyms;
 pub mod terminal;
 pub mod text;
 

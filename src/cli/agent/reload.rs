@@ -2,7 +2,7 @@
 //! shows what that would change.
 
 use clap::Args;
-use lictor_config::{ConfigChange, ConfigOutline};
+use lictor_config::{ConfigChange, ConfigOutline, ReloadOutcome};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
@@ -29,11 +29,14 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     warn_ignored_args(&flags.operands, output);
     let client = AgentClient::new(&flags.client, output)?;
     if flags.dry_run {
-        let next = client.fetch_json(&config_summary_request().with_param("next", None))?;
+        let next: ConfigOutline =
+            client.fetch_json(&config_summary_request().with_param("next", None))?;
+        print_warnings(&next.warnings, output);
         return print_config_changes(&client.fetch_json(&config_summary_request())?, &next, output);
     }
     let request = ApiRequest::put("Error reloading", "/v1/agent/reload", vec![]);
-    let body = match (client.fetch(&request.with_param("changes", None)), unit_main_process()) {
+    let request = request.with_param("changes", None).with_param("warnings", None);
+    let body = match (client.fetch(&request), unit_main_process()) {
         (Err(CliError::HttpStatus { code: 403, .. }), Some(agent)) => {
             let context = "send SIGHUP to the agent";
             kill(agent, Signal::SIGHUP)
@@ -43,8 +46,12 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         (body, _) => body?,
     };
     output.print_text("Configuration reload triggered")?;
-    // Consul and older agents ignore the parameter and return an empty body.
-    let Ok(changes) = serde_json::from_slice::<Vec<ConfigChange>>(&body) else { return Ok(()) };
+    // An agent before 0.18.0 returns only the changes, and Consul an empty body.
+    let outcome = serde_json::from_slice(&body).or_else(|_| {
+        serde_json::from_slice(&body).map(|changes| ReloadOutcome { changes, warnings: Vec::new() })
+    });
+    let Ok(ReloadOutcome { changes, warnings }) = outcome else { return Ok(()) };
+    print_warnings(&warnings, output);
     if !changes.iter().any(ConfigChange::is_rejection) {
         return print_changes(&changes, "No changes found.", "Applied", output);
     }
@@ -58,6 +65,12 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
          shows all errors",
     );
     Ok(())
+}
+
+fn print_warnings(warnings: &[String], output: &mut Output) {
+    for warning in warnings {
+        output.print_diagnostic(&format!("warning: {warning}"));
+    }
 }
 
 /// Returns the agent's process if systemd runs this command as the unit's `ExecReload=`.

@@ -8,6 +8,8 @@
 
 use std::ffi::{OsStr, OsString};
 
+use lictor_base::util::synonyms::find_synonym;
+
 use crate::error::CliError;
 use crate::help;
 use crate::help::manual;
@@ -259,7 +261,9 @@ fn lookup_flag_kind(name: &str, command: &clap::Command) -> Result<FlagKind, Arg
     else {
         return Err(ArgumentError::UnknownFlag {
             flag: name.to_owned(),
-            nearest: suggest_similar_name(name, candidates()),
+            nearest: find_synonym(name, |term| candidates().any(|it| it == term))
+                .map(str::to_owned)
+                .or_else(|| suggest_similar_name(name, candidates())),
             usage: render_usage(command),
         });
     };
@@ -315,7 +319,10 @@ pub(super) fn unknown_command_error(
         });
         ArgumentError::UnknownCommand { word, nearest, usage }
     } else {
-        let nearest = word.as_deref().and_then(|word| suggest_similar_name(word, names));
+        let nearest = word.as_deref().and_then(|word| {
+            let synonym = find_synonym(word, |term| command.find_subcommand(term).is_some());
+            synonym.map(str::to_owned).or_else(|| suggest_similar_name(word, names))
+        });
         ArgumentError::UnknownSubcommand { word, nearest, usage }
     }
 }

@@ -242,7 +242,7 @@ fn hint_for_http_status(code: u16, body: &str, has_token: bool) -> Option<&'stat
             Some("the agent or its server may be an older version without this feature")
         }
         413 => Some(
-            "the agent's `limits.kv_max_value_size` limits the size of a value, 512 KiB by default",
+            "the servers' `limits.kv_max_value_size` limits the size of a value, 512 KiB by default",
         ),
         400 if body.contains("HTTP request to an HTTPS server") => {
             Some("the agent uses HTTPS on that port: set CONSUL_HTTP_SSL=true")

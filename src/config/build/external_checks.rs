@@ -9,10 +9,6 @@ use crate::syntax::value::ConfigValue;
 
 pub(super) fn apply(diagnostics: &mut Diagnostics, root: &ConfigValue, config: &mut Config) {
     let Some(block) = root.get("external_checks") else { return };
-    if !config.server {
-        let location = read::key_location(root, "external_checks");
-        diagnostics.warn(location, "`external_checks` has no effect on a client agent");
-    }
     let networks = ProbeNetworks(read_networks(diagnostics, block, "allowed_networks").into());
     let mut count = |key| {
         let count = read::get_integer_in_range(diagnostics, block, key, 0..=1_000);

@@ -9,7 +9,9 @@ mod external_checks;
 
 mod failure_timeout;
 
-use std::collections::BTreeMap;
+pub(crate) mod roles;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -282,6 +284,7 @@ fn read_services_and_checks(
         config.address_templates.record_service(&definition.id, item);
         config.services.push(definition);
     }
+    let service_files: BTreeSet<_> = service_locations.values().map(|it| &it.source).collect();
     for item in read::get_list(root, "checks") {
         let Some(definition) = check::read_check(diagnostics, item, &CheckContext::Standalone)
         else {
@@ -305,6 +308,17 @@ fn read_services_and_checks(
                 definition.id
             );
             diagnostics.warn(read::key_location(item, "service_id"), text);
+        }
+        let is_near_service = service_files.contains(&item.location.source)
+            || service_locations.contains_key(definition.id.folded());
+        if item.get("service_id").is_none() && is_near_service {
+            let text = format!(
+                "check `{}` is outside the service, so it checks the node, and its failure removes \
+                 all services from DNS; move it into the service, or set `service_id` (`\"\"` for \
+                 the node)",
+                definition.id
+            );
+            diagnostics.warn(&item.location, text);
         }
         config.checks.push(definition);
     }

@@ -121,7 +121,13 @@ fn read_check_name_and_service_id(
             if name.is_empty() {
                 let error =
                     ConfigError::at(read::key_location(value, "name"), "a check without a name");
-                diagnostics.report(error.with_hint("set `name`"), "Missing check name");
+                let hint = if read::get_str(value, "service_id").is_empty() {
+                    "move it into its service, or set `name` and `service_id`; with only a `name`, it \
+                     checks the node, and its failure removes all services from DNS"
+                } else {
+                    "set `name`"
+                };
+                diagnostics.report(error.with_hint(hint), "Missing check name");
                 return None;
             }
             match read::get_str(value, "service_id") {

@@ -145,6 +145,12 @@ fn read_tags(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceN
 fn read_address(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Option<Address> {
     let text = render_service_address_template(diagnostics, value);
     match (Address::parse_optional(&text), diagnostics.origin) {
+        (Ok(Some(address)), InputOrigin::Operator) => {
+            if let Some(text) = address.dns_warning() {
+                diagnostics.warn(read::key_location(value, "address"), text);
+            }
+            Some(address)
+        }
         (Ok(address), _) => address,
         // Like Consul, accept an invalid host name from the API. DNS omits it from answers.
         (Err(AddressError::InvalidHost(_)), InputOrigin::ApiClient)
@@ -203,7 +209,13 @@ fn read_tagged_addresses(
     let mut addresses = BTreeMap::new();
     for entry in entries {
         let text = render_service_address_template(diagnostics, &entry.value);
-        if let Err(error) = Address::new(&text)
+        let error = match Address::new(&text) {
+            Ok(address) if !address.is_usable() => {
+                Some(AddressError::InvalidHost(text.to_string()))
+            }
+            result => result.err(),
+        };
+        if let Some(error) = error
             && diagnostics.origin == InputOrigin::Operator
         {
             let location = read::key_location(&entry.value, "address");

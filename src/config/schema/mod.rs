@@ -12,6 +12,7 @@ use lictor_base::model::limits::{
     ERRORS_COLLECTED_MAX, HCL_BLOCKS_MAX, KEY_COMPARED_CHARS_MAX, MAP_ENTRIES_MAX,
 };
 use lictor_base::model::time::{DurationError, parse_duration};
+use lictor_base::util::synonyms::find_synonym;
 
 use crate::error::SourceLocation;
 use crate::schema::ignore_reason::{IgnoreReason, IgnoredKeys};
@@ -468,7 +469,10 @@ impl Schema {
         let candidates =
             self.keys.iter().filter(|key| !matches!(key.support, KeySupport::Discarded(_)));
         let nearest = candidates.min_by_key(|key| distance(key))?;
-        (distance(nearest) <= 1 + folded.len() / 4).then_some(nearest.name)
+        // Two edits turn a short word into an unrelated one.
+        let distance_max = if folded.len() < 6 { 1 } else { 1 + folded.len() / 4 };
+        find_synonym(&folded, |term| self.find_key(term).is_some())
+            .or((distance(nearest) <= distance_max).then_some(nearest.name))
     }
 }
 

@@ -41,8 +41,14 @@ impl Config {
             }
             (false, _) => "see `lictor help acls` for how to enable ACLs",
         };
+        let scripts = if self.settings.enable_script_checks {
+            "; with `enable_script_checks`, it can also run any program on this host, so use \
+             `enable_local_script_checks` instead"
+        } else {
+            ""
+        };
         Some(format!(
-            "any client that can reach the HTTP API at {open} can write without a token: {advice}"
+            "any client that can reach the HTTP API at {open} can write without a token: {advice}{scripts}"
         ))
     }
 

@@ -25,6 +25,8 @@ pub(crate) struct ZoneFiles {
     unsigned: Option<Arc<(SigningConfig, LoadedZones)>>,
     /// The first error of each file that the last load rejected, and the errors of `dns_signing`.
     errors: Vec<String>,
+    /// The warnings of the last load.
+    pub(crate) warnings: Vec<String>,
     /// The problems that the last load found.
     load_problems: Vec<AgentProblem>,
     /// The problems that the last renewal found.
@@ -82,10 +84,18 @@ impl ZoneFiles {
         let errors: Vec<String> =
             first_errors.chain(&loaded.signing_errors).map(ToString::to_string).collect();
         let load_problems = self.describe_errors(&loaded, &signed);
+        let warnings = loaded.warnings.iter().map(ToString::to_string).collect();
         let zones = loaded.merge_keeping_last_valid_zones(&self.zones);
         let signing_count = self.signing_count;
-        let mut files =
-            Self { zones, signed, signing_count, errors, load_problems, ..Self::default() };
+        let mut files = Self {
+            zones,
+            signed,
+            signing_count,
+            errors,
+            warnings,
+            load_problems,
+            ..Self::default()
+        };
         files.carry_over_unsigned_zones(self);
         files
     }

@@ -15,7 +15,7 @@ use lictor_api::{HttpRules, OutlineSource, ReloadReport};
 use lictor_base::accept::ConnectionLimiter;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::tls::AgentTls;
-use lictor_config::{Config, ConfigChange, ConfigOutline, ConfigSources};
+use lictor_config::{Config, ConfigOutline, ConfigSources, ReloadOutcome};
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
@@ -118,7 +118,7 @@ enum MainLoopEvent {
         left: Option<oneshot::Sender<()>>,
     },
     /// Reloads the configuration and sends the result to the channel, if any.
-    Reload(ReloadReport, Option<oneshot::Sender<Result<Vec<ConfigChange>, String>>>),
+    Reload(ReloadReport, Option<oneshot::Sender<Result<ReloadOutcome, String>>>),
     Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
     /// The signatures of a zone need renewal. The main loop renews them, so that a renewal and a
     /// reload never overlap.

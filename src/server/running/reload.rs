@@ -11,12 +11,13 @@ use lictor_base::supervise::{catch_panic_async, spawn_blocking};
 use lictor_base::tls::AgentTls;
 use lictor_config::{
     Config, ConfigChange, ConfigLoadError, ConfigOutline, ConfigSources, LoadedConfig,
+    ReloadOutcome,
 };
 
 use crate::address::AddressMove;
 use crate::running::RunningAgent;
 use crate::start::settings;
-use crate::{certificates, debug_config};
+use crate::{certificates, clock, debug_config};
 
 impl RunningAgent {
     /// Reloads the configuration. A panic becomes an error, so that a file that triggers a bug
@@ -24,29 +25,28 @@ impl RunningAgent {
     pub(super) async fn reload_catching_panics(
         &mut self,
         report: ReloadReport,
-    ) -> Result<Vec<ConfigChange>, String> {
+    ) -> Result<ReloadOutcome, String> {
         let reloaded = catch_panic_async(self.reload_and_report(report)).await;
         reloaded.unwrap_or_else(|panic| Err(format!("the reload panicked: {panic}")))
     }
 
     /// Reloads the configuration and returns the changes, if requested. They are computed as in a
     /// dry run, but from the zones that are actually in use afterwards. Rejected zones come last.
-    async fn reload_and_report(
-        &mut self,
-        report: ReloadReport,
-    ) -> Result<Vec<ConfigChange>, String> {
-        if report == ReloadReport::Nothing {
-            return self.reload().await.map(|_| Vec::new());
-        }
-        let (mut before, old_zones) = (self.outline.clone(), self.dns.zone_files.clone());
+    async fn reload_and_report(&mut self, report: ReloadReport) -> Result<ReloadOutcome, String> {
+        let before = (report == ReloadReport::Changes).then(|| self.outline.clone());
+        let old_zones = self.dns.zone_files.clone();
         let mut after = self.reload().await?;
         let new_zones = self.dns.zone_files.clone();
+        let warnings = [&after.warnings[..], &new_zones.warnings].concat();
+        let Some(mut before) = before else {
+            return Ok(ReloadOutcome { changes: Vec::new(), warnings });
+        };
         let diff = move || {
             old_zones.add_to_outline(&mut before);
             new_zones.add_to_outline(&mut after);
             let mut changes = before.diff(&after);
             changes.extend(new_zones.rejections());
-            changes
+            ReloadOutcome { changes, warnings }
         };
         spawn_blocking(diff).await.map_err(|error| error.to_string())
     }
@@ -169,7 +169,11 @@ fn load_config_and_certificates(
     reject_scripts_until_restart(&loaded.config)?;
     loaded.config.dns_signing.check_keys().map_err(|error| error.to_string())?;
     let tls = AgentTls::new(&loaded.config.tls, settings::server_cert_names(&loaded.config));
-    Ok((loaded, tls.map_err(|error| error.to_string())?))
+    let tls = tls.map_err(|error| error.to_string())?;
+    let expiring = tls.expiry_problems(clock::now()).iter().map(ToString::to_string).collect();
+    loaded.outline.warnings =
+        [loaded.warnings.clone(), loaded.permission_warnings.clone(), expiring].concat();
+    Ok((loaded, tls))
 }
 
 /// Restores the settings that need a restart but are also read by reloadable components, so that a
@@ -220,6 +224,7 @@ fn summarize_config_files(
     if loaded.errors().next().is_some() {
         return Err(ConfigLoadError { errors: loaded.errors().cloned().collect() }.to_string());
     }
+    outline.warnings.extend(loaded.warnings.iter().map(ToString::to_string));
     outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone), &signed);
     Ok(outline)
 }

@@ -142,16 +142,19 @@ async fn set_node_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiEr
 }
 
 /// Reloads the configuration. With `?changes`, returns what was applied and what needs a restart.
+/// With `?warnings`, returns an object that also has the warnings about the files.
 async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
     let report =
         if call.bool_param("changes")? { ReloadReport::Changes } else { ReloadReport::Nothing };
-    let changes = api.services.backend.reload_config(report).await.map_err(ApiError::Refused)?;
+    let wants_warnings = call.bool_param("warnings")?;
+    let outcome = api.services.backend.reload_config(report).await.map_err(ApiError::Refused)?;
     match report {
+        _ if wants_warnings => json(call.pretty, &outcome),
         ReloadReport::Nothing => Ok(empty_ok_response()),
-        ReloadReport::Changes => json(call.pretty, &changes),
+        ReloadReport::Changes => json(call.pretty, &outcome.changes),
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) async fn read_json_body_bytes(body: Body) -> Result<Bytes, ApiError> 
 /// # Errors
 /// Fails like `read_json_body_bytes`, with `bytes_max` as the size limit.
 pub(crate) async fn read_transaction_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
-    let hint = " The limit is the configuration's `limits.txn_max_req_len`.";
+    let hint = " The limit is the servers' `limits.txn_max_req_len`.";
     read_body_with_limits(&BODY_BUDGET, body, bytes_max, hint).await
 }
 
@@ -32,7 +32,7 @@ pub(crate) async fn read_transaction_body(body: Body, bytes_max: usize) -> Resul
 /// # Errors
 /// Fails like `read_json_body_bytes`, with `bytes_max` as the size limit.
 pub(crate) async fn read_kv_value(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
-    let hint = " The limit is the configuration's `limits.kv_max_value_size`.";
+    let hint = " The limit is the servers' `limits.kv_max_value_size`.";
     let bytes = read_body_with_limits(&BODY_BUDGET, body, bytes_max, hint).await?;
     // A single-chunk body is a slice of the connection's read buffer. Without a copy, a stored
     // 20-byte value would keep 8 KB alive.

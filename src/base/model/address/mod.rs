@@ -114,6 +114,20 @@ impl Address {
         }
     }
 
+    /// Returns a warning if the address of a service is probably a mistake.
+    #[must_use]
+    pub fn dns_warning(&self) -> Option<String> {
+        let text = self.to_string();
+        if text.eq_ignore_ascii_case("localhost") {
+            return Some(format!(
+                "DNS returns `{text}` as a CNAME, which many resolvers do not follow; omit the \
+                 address, or write `127.0.0.1`"
+            ));
+        }
+        (!text.is_empty() && !self.is_usable())
+            .then(|| format!("{}, so DNS omits the instance", AddressError::InvalidHost(text)))
+    }
+
     /// Parses an address from an API client, accepting any string.
     ///
     /// # Errors

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use lictor_base::model::definition::ServiceDefinition;
+use lictor_base::model::address::Address;
 use lictor_base::util::terminal::quote_for_shell;
-use lictor_config::ConfigSources;
+use lictor_config::{ConfigSources, LoadedConfig};
 use serde_json::{Map, Value, json};
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
@@ -122,10 +122,7 @@ fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> 
                 "add a `check` block to the file, or define the service with -name",
             ));
         }
-        (None, files) => load_definitions(files)?
-            .iter()
-            .map(|service| (service.name.as_str().to_owned(), json::service_to_json(service)))
-            .collect(),
+        (None, files) => registration_bodies_from_files(files, output)?,
     };
     let client = AgentClient::new(&flags.client, output)?;
     let path = flags.node.as_deref().map_or("/v1/agent/service/register".to_owned(), external_path);
@@ -140,6 +137,9 @@ fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> 
         let body = body.to_string().into_bytes();
         client.fetch(&ApiRequest::put(&context, &path, body))?;
         output.print_line(&format!("Registered service: {name}"))?;
+    }
+    if let Some(warning) = flags.address.clone().and_then(|it| Address::from(it).dns_warning()) {
+        output.print_diagnostic(&format!("warning: {warning}"));
     }
     Ok(())
 }
@@ -164,7 +164,7 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
             return Err(CliError::with_hint(format!("{file}: {text}"), hint));
         }
         (None, files) => {
-            load_definitions(files)?.iter().map(|service| service.id.as_str().to_owned()).collect()
+            load_definitions(files)?.config.services.iter().map(|it| it.id.to_string()).collect()
         }
     };
     let client = AgentClient::new(&flags.client, output)?;
@@ -208,13 +208,28 @@ fn external_path(node: &str) -> String {
 }
 
 /// Loads the service definitions from files. Returns an error if there are none.
-fn load_definitions(files: &[PathBuf]) -> Result<Vec<ServiceDefinition>, CliError> {
+fn load_definitions(files: &[PathBuf]) -> Result<LoadedConfig, CliError> {
     let sources = ConfigSources { paths: files.to_vec(), ..ConfigSources::default() };
-    let services = lictor_config::load_services(&sources)?;
-    if services.is_empty() {
+    let loaded = lictor_config::load_services(&sources)?;
+    if loaded.config.services.is_empty() {
         return Err(CliError::message("the files define no service"));
     }
-    Ok(services)
+    Ok(loaded)
+}
+
+/// Returns the name and the registration body of each service, and prints the files' warnings.
+fn registration_bodies_from_files(
+    files: &[PathBuf],
+    output: &mut Output,
+) -> Result<Vec<(String, Value)>, CliError> {
+    let LoadedConfig { config, warnings, .. } = load_definitions(files)?;
+    let skipped = config.checks.iter().map(|it| {
+        format!("check `{}` is not registered, because it belongs to none of these services", it.id)
+    });
+    for warning in warnings.into_iter().chain(skipped) {
+        output.print_diagnostic(&format!("warning: {warning}"));
+    }
+    Ok(config.services.iter().map(|it| (it.name.to_string(), json::service_to_json(it))).collect())
 }
 
 /// Builds the registration body from the flags. The agent validates the service.
