@@ -83,6 +83,7 @@ pub(crate) fn check(id: &str, probe: Probe) -> CheckDefinition {
         output_bytes_max: None,
         deregister_after: None,
         token: String::new(),
+        unverified_token: String::new(),
     }
 }
 

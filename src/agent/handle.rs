@@ -36,6 +36,7 @@ use crate::remote_job::RemoteJobRunner;
 use crate::schedule::LateChecks;
 use crate::sync::fields::FieldMask;
 use crate::sync::foreign::ForeignEntries;
+use crate::sync::removed::RemovedTokens;
 use crate::sync::task::{CatalogSyncer, Generation, LeaveRequest, SyncProgress};
 use crate::task::{ActionRequest, AgentAction, AgentTask};
 use crate::{AgentError, AgentOptions, FileDefinitions, LocalCheck, LocalView, sync};
@@ -162,6 +163,7 @@ impl Agent {
             log: Mutex::default(),
             field_mask,
             refused: Mutex::default(),
+            removed_tokens: RemovedTokens::default(),
             refused_items: Mutex::default(),
             leave: leave_receiver,
         };

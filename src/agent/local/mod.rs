@@ -143,6 +143,7 @@ pub(crate) fn build_agent_owned_check(
         output_bytes_max: None,
         deregister_after: None,
         token: String::new(),
+        unverified_token: String::new(),
     }
 }
 

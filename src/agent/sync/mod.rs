@@ -39,6 +39,8 @@ pub(crate) mod withhold;
 
 pub(crate) mod refusals;
 
+pub(crate) mod removed;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -349,7 +351,8 @@ fn group_by_token(
 ) -> impl Iterator<Item = Vec<CheckRegistration>> {
     let mut groups: BTreeMap<_, Vec<CheckRegistration>> = BTreeMap::new();
     for check in checks {
-        let token = local.checks.get(&check.id).map(|it| it.definition.token.as_str());
+        let definition = local.checks.get(&check.id).map(|it| &it.definition);
+        let token = definition.map(|it| (&it.token, &it.unverified_token));
         let key = (check.service_id.clone(), is_service_maintenance_check(local, &check.id), token);
         groups.entry(key).or_default().push(check);
     }

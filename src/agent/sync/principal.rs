@@ -1,4 +1,4 @@
-//! Selects the token for each command of a sync. A command is proposed once, with one token.
+//! Selects the token for each command of a sync.
 //!
 //! | command | token |
 //! |---|---|
@@ -13,6 +13,8 @@
 //! The agent's rights are safe for these commands, because the agent task has already authorized
 //! every local change that an API caller requested. An agent without ACLs has not, so it does not
 //! use its rights to register a definition from the API.
+//!
+//! A denied command is repeated only with the tokens that the agent has not evaluated.
 
 use std::sync::Arc;
 
@@ -26,7 +28,7 @@ use lictor_state::catalog::command::{
 };
 use lictor_state::catalog::{Command, View};
 
-use crate::{DefinitionSource, LocalView};
+use crate::{DefinitionSource, LocalCheck, LocalService, LocalView};
 
 /// The state from which the tokens of a sync are selected.
 pub(super) struct PrincipalSelector<'a> {
@@ -44,11 +46,8 @@ enum TokenUse {
 impl PrincipalSelector<'_> {
     pub(super) async fn select(&self, command: &Command) -> Principal {
         let is_node = matches!(command, Command::Register(it) if it.node_info.is_some());
-        if is_node {
+        if is_node || !self.tokens.is_acl_enabled() {
             return Principal::Agent;
-        }
-        if !self.tokens.is_acl_enabled() {
-            return self.select_without_acls(command);
         }
         if let Some(own) = self.check_request_token(command)
             && self.is_allowed(&own, command).await
@@ -71,24 +70,41 @@ impl PrincipalSelector<'_> {
         }
     }
 
-    /// The agent cannot find out whether a token suffices. Its proposer falls back to the default token.
-    fn select_without_acls(&self, command: &Command) -> Principal {
-        if self.view.has_entire_catalog() {
-            return Principal::Agent;
+    /// Returns the principals with which to propose `command`, until one is not denied.
+    pub(super) async fn list_candidates(&self, command: &Command) -> Vec<Principal> {
+        let (service, check) = self.find_definitions(command);
+        let secrets = check.map(|it| &it.definition.unverified_token).into_iter();
+        let secrets = secrets.chain(service.map(|it| &it.definition.unverified_token));
+        let unverified =
+            secrets.filter(|it| !it.is_empty()).map(|it| Principal::from_secret(Some(it)));
+        if self.tokens.is_acl_enabled() || self.view.has_entire_catalog() {
+            return [self.select(command).await].into_iter().chain(unverified).collect();
         }
-        let is_from_api = |it: &Registration| {
-            let service = it.service.iter().filter_map(|it| self.local.services.get(&it.id));
-            let checks = it.checks.iter().filter_map(|it| self.local.checks.get(&it.id));
-            let checks = checks.filter(|it| it.definition.probe != Probe::Maintenance);
-            let mut origins = service.map(|it| it.origin).chain(checks.map(|it| it.origin));
-            origins.next() == Some(DefinitionSource::Http)
+        let origin = if command.registrations().any(|it| it.service.is_some()) {
+            service.map(|it| it.origin)
+        } else {
+            check.filter(|it| it.definition.probe != Probe::Maintenance).map(|it| it.origin)
         };
-        match self.check_request_token(command).or_else(|| Some(self.definition_token(command)?.0))
-        {
-            Some(own) => own,
-            None if command.registrations().any(is_from_api) => Principal::Anonymous,
-            None => Principal::Agent,
-        }
+        let last = if origin == Some(DefinitionSource::Http) {
+            Principal::Anonymous
+        } else {
+            Principal::Agent
+        };
+        let own =
+            [self.check_request_token(command), self.definition_token(command).map(|it| it.0)];
+        own.into_iter().flatten().chain(unverified).chain([last]).collect()
+    }
+
+    /// Returns the service that a registration concerns, and its first check.
+    fn find_definitions(&self, command: &Command) -> (Option<&LocalService>, Option<&LocalCheck>) {
+        let Command::Register(registration) = command else { return (None, None) };
+        let check = registration.checks.first();
+        let service = registration.service.as_ref().map(|it| &it.id);
+        let service = service.or_else(|| check?.service_id.as_ref());
+        (
+            service.and_then(|id| self.local.services.get(id)),
+            check.and_then(|it| self.local.checks.get(&it.id)).map(|it| &**it),
+        )
     }
 
     /// Returns the removals that must precede `command`, because the catalog still has one of its

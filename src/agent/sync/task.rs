@@ -32,6 +32,7 @@ use crate::sync::foreign::ForeignEntries;
 use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
 use crate::sync::principal::PrincipalSelector;
 use crate::sync::refusals::RefusedRegistrations;
+use crate::sync::removed::RemovedTokens;
 use crate::sync::repair::RepairSchedule;
 use crate::sync::startup::{GracePlanner, find_unverified_checks};
 use crate::sync::timer::{SyncOutcome, SyncTimer};
@@ -85,6 +86,7 @@ pub(crate) struct CatalogSyncer {
     /// The writes that the servers refused in the latest sync. Only the timer and local changes
     /// retry them.
     pub(crate) refused_items: Mutex<BTreeSet<SyncedItem>>,
+    pub(crate) removed_tokens: RemovedTokens,
     pub(crate) leave: mpsc::Receiver<LeaveRequest>,
 }
 
@@ -231,6 +233,8 @@ impl CatalogSyncer {
             commands, final_commands, deferred_outputs, adopted, awaited_primaries, ..
         } = plan;
         self.request_local_tag_update(&adopted);
+        let entry = self.baseline.as_ref().map(|it| &*it.entry);
+        self.removed_tokens.update(self.local.load_full(), entry);
         // If the node is in the catalog, continue despite a refusal: a token without `node:write` may
         // still register services, and the servers register the node themselves when its agent joins.
         if outcome == SyncOutcome::NoLeader
@@ -449,12 +453,20 @@ impl CatalogSyncer {
     async fn propose_and_log_errors(&self, command: Command) -> SyncOutcome {
         let subject = describe_command(&command);
         let service = find_service_name(&command, &self.local.load());
-        let principal = self.principal_selector().select(&command).await;
-        let hint = acl_denial_hint(&principal, &command);
+        let mut principals = self.principal_selector().list_candidates(&command).await;
+        principals.extend(self.removed_tokens.find(&command));
+        let hint = acl_denial_hint(principals.first().unwrap_or(&Principal::Agent), &command);
         let local = self.local.load_full();
         let planned_from = self.baseline.as_ref().map_or(&*local, |it| &it.local);
         let author = planned_from.find_author(&command, self.clock.now());
-        match self.field_mask.propose(author, &principal, command).await {
+        let mut result = Err(ProposeError::Denied);
+        let copies = std::iter::repeat_n((author, command), principals.len());
+        for (principal, (author, command)) in principals.iter().zip(copies) {
+            if matches!(result, Err(ProposeError::Denied | ProposeError::Unauthorized(_))) {
+                result = self.field_mask.propose(author, principal, command).await;
+            }
+        }
+        match result {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => SyncOutcome::InSync,
                 // Not expected: only CAS and lock commands return `false`, and sync proposes

@@ -13,7 +13,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::consumers::TOOL_HEADER;
 use lictor_base::model::time::{DurationError, parse_duration};
-use lictor_state::acl::{Authorizer, TokenError};
+use lictor_state::acl::{Authorizer, NamedResource, TokenError};
 use lictor_state::cluster::ReadConsistency;
 
 use crate::error::ApiError;
@@ -118,7 +118,9 @@ impl ApiCall {
     ) -> Result<Self, ApiError> {
         let mut params = QueryParams::parse(head.uri.query().unwrap_or_default())?;
         let principal = match principal_from_params(&params, &head.headers) {
-            Principal::Anonymous => select_fallback(api, &caller).unwrap_or(Principal::Anonymous),
+            Principal::Anonymous => {
+                select_fallback(api, route.path, &caller).unwrap_or(Principal::Anonymous)
+            }
             principal => principal,
         };
         let acl = match api.services.tokens.authorizer(&principal) {
@@ -167,10 +169,16 @@ impl ApiCall {
 
 /// Returns the default token of a forwarding agent without ACLs, unless a request that succeeds
 /// anonymously could fail with it.
-fn select_fallback(api: &Api, caller: &HttpCaller) -> Option<Principal> {
+fn select_fallback(api: &Api, route: &str, caller: &HttpCaller) -> Option<Principal> {
     let (fallback, tokens) = (caller.agent.as_ref()?.fallback_principal()?, &api.services.tokens);
     let anonymous = tokens.authorizer(&Principal::Anonymous).ok()?;
-    tokens.authorizer(&fallback).ok()?.extends(&anonymous).then_some(fallback)
+    // The anonymous token often reads the catalog for DNS, which these routes do not need.
+    let only = match route.split('/').nth(2) {
+        Some("kv") => Some(NamedResource::Key),
+        Some("session") => Some(NamedResource::Session),
+        _ => None,
+    };
+    tokens.authorizer(&fallback).ok()?.extends(&anonymous, only).then_some(fallback)
 }
 
 /// Returns the first address in `X-Forwarded-For`, or else the peer's address.
@@ -198,13 +206,14 @@ impl ApiCall {
         self.principal.secret().filter(|_| !is_agent_default)
     }
 
-    /// Returns the caller's secret if the servers may need it for a registration, and otherwise an
-    /// empty string. A stored secret that nothing checks would fail once ACLs are enabled.
-    pub(crate) fn secret_for_sync(&self, api: &Api) -> String {
-        let tokens = &api.services.tokens;
-        let is_needed =
-            tokens.is_acl_enabled() || tokens.fallback_secret(&self.principal).is_some();
-        if is_needed { self.principal.secret().unwrap_or_default() } else { "" }.to_owned()
+    /// Stores the caller's secret in a definition, if the servers may need it.
+    pub(crate) fn store_secret(&self, api: &Api, verified: &mut String, unverified: &mut String) {
+        let (tokens, secret) = (&api.services.tokens, self.principal.secret().unwrap_or_default());
+        if tokens.is_acl_enabled() {
+            secret.clone_into(verified);
+        } else if tokens.fallback_secret(&self.principal).is_some() {
+            secret.clone_into(unverified);
+        }
     }
 
     /// Returns whether the client is in another datacenter.

@@ -98,7 +98,7 @@ impl CertificateRenewer {
             catalog: catalog.clone(),
             members: members.clone(),
             tls: tls.clone(),
-            tries_token: false,
+            tries_token: true,
             failure_warning: LogThrottle::default(),
         })
     }

@@ -349,10 +349,13 @@ impl RuleSet {
     }
 
     /// Returns whether these rules grant all that `other` grants, if both deny by default.
-    pub(in crate::acl) fn includes(&self, other: &Self) -> bool {
+    pub(in crate::acl) fn includes(&self, other: &Self, only: Option<NamedResource>) -> bool {
         use NamedResource::{Agent, Event, Key, Node, Query, Service, Session};
         let includes_named =
             |kind| self.rules_for_resource(kind).includes(other.rules_for_resource(kind));
+        if let Some(kind) = only {
+            return includes_named(kind);
+        }
         let cluster =
             [(self.acl, other.acl), (self.keyring, other.keyring), (self.operator, other.operator)];
         [Agent, Event, Key, Node, Query, Service, Session].into_iter().all(includes_named)

@@ -330,6 +330,6 @@ fn token_extends_another_only_if_no_name_loses_access() {
         ("operator read", "operator write", false),
         ("key a write", "default allow", false),
     ] {
-        assert_eq!(parse(own).extends(&parse(other)), extends, "{own} against {other}");
+        assert_eq!(parse(own).extends(&parse(other), None), extends, "{own} against {other}");
     }
 }

@@ -6,6 +6,8 @@ mod definitions;
 
 mod endpoints;
 
+mod mismatch;
+
 mod ownership;
 
 mod revocation;

@@ -98,7 +98,7 @@ pub(crate) async fn register_service(
     if definition.token.is_empty() {
         // The definition has no token, so the agent will use the caller's token to sync this
         // service to the catalog. The same permission is needed for both registrations.
-        definition.token = call.secret_for_sync(&api);
+        call.store_secret(&api, &mut definition.token, &mut definition.unverified_token);
     }
     for check in &mut definition.checks {
         check.set_default_alias_token(&definition.token);

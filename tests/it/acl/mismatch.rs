@@ -1,0 +1,153 @@
+//! Tests client agents whose ACL settings differ from those of their server.
+
+use serde_json::{Value, json};
+
+use crate::harness::{AgentBuilder, TestAgent, wait_until};
+use crate::problems::run_status;
+
+#[test]
+fn agent_without_acls_sends_its_tokens() {
+    let server = start_server("deny");
+    let [own, api, default] = [r#"service "own""#, r#"service "api""#, r#"key "k""#]
+        .map(|subject| create_token(&server, &format!(r#"{subject} {{ policy = "write" }}"#)));
+    let config = format!(
+        r#"acl {{ tokens {{ agent = "root" default = "{default}" }} }}
+        services = [{{ name = "own" token = "{own}" }}, {{ name = "file" }}]"#
+    );
+    let client = start_client(&server, "c1", &config);
+    // A caller without a token does not get the rights of the agent token.
+    client.http_ok("PUT", "/v1/agent/service/register", r#"{"Name": "anonymous"}"#);
+    client.http_ok("PUT", &format!("/v1/agent/service/register?token={api}"), r#"{"Name": "api"}"#);
+    wait_for_services(&server, &["api", "consul", "file", "own"]);
+    client.http_ok("PUT", "/v1/agent/service/deregister/api", "");
+    wait_for_services(&server, &["consul", "file", "own"]);
+    grant_to_anonymous(&server, r#"node_prefix "" { policy = "read" }"#);
+    assert_eq!(client.http("PUT", "/v1/kv/k", b"1").0, 200);
+    assert_eq!(client.http("PUT", "/v1/kv/other", b"1").0, 403);
+}
+
+#[test]
+fn unknown_or_narrow_tokens_break_nothing_that_works_anonymously() {
+    for policy in ["allow", "deny"] {
+        let server = start_server(policy);
+        let rules = r#"key_prefix "" { policy = "write" } service_prefix "" { policy = "write" }"#;
+        grant_to_anonymous(&server, rules);
+        let narrow = create_token(&server, r#"key "k" { policy = "deny" }"#);
+        let clients = [("narrow", &*narrow), ("unknown", "unknown")].map(|(name, token)| {
+            let config = format!(
+                r#"acl {{ tokens {{ agent = "{token}" default = "{token}" }} }}
+                service {{ name = "{name}" token = "{token}" }}"#
+            );
+            start_client(&server, name, &config)
+        });
+        wait_for_services(&server, &["consul", "narrow", "unknown"]);
+        for client in clients {
+            client.http_ok("PUT", "/v1/kv/k", "1");
+            assert!(client.http_ok("GET", "/v1/kv/?keys", "").contains(r#""k""#));
+        }
+    }
+}
+
+#[test]
+fn service_deregisters_with_its_own_token_if_the_agent_has_none() {
+    let server = start_server("deny");
+    for (node, config) in [("c1", ""), ("c2", r#"acl { enabled = true default_policy = "deny" }"#)]
+    {
+        let client = start_client(&server, node, config);
+        wait_until("the servers have registered the node", || {
+            client.http_ok("GET", &format!("/v1/catalog/node/{node}?token=root"), "").contains(node)
+        });
+        client.http_ok("PUT", "/v1/agent/service/register?token=root", r#"{"Name": "web"}"#);
+        wait_for_services(&server, &["consul", "web"]);
+        client.http_ok("PUT", "/v1/agent/service/deregister/web?token=root", "");
+        wait_for_services(&server, &["consul"]);
+    }
+}
+
+#[test]
+fn unverified_token_does_not_block_the_sync_once_acls_are_enabled() {
+    let (server, dir) = (start_server("deny"), tempfile::tempdir().unwrap());
+    let start = |config| {
+        let agent = TestAgent::server(dir.path()).args(["-bootstrap-expect", "0", "-hcl", config]);
+        join(&server, agent, "c1").start()
+    };
+    let client = start("");
+    client.http_ok("PUT", "/v1/agent/service/register?token=outdated", r#"{"Name": "web"}"#);
+    client.kill();
+    let _client = start(r#"acl { enabled = true tokens { agent = "root" } }"#);
+    wait_for_services(&server, &["consul", "web"]);
+}
+
+#[test]
+fn cached_reads_follow_a_reload_of_the_default_token() {
+    let (server, dir) = (start_server("deny"), tempfile::tempdir().unwrap());
+    let client =
+        join(&server, TestAgent::dev(), "c1").args(["-config-dir"]).args([dir.path()]).start();
+    for token in ["", "root", ""] {
+        let config = format!(r#"acl {{ tokens {{ default = "{token}" }} }}"#);
+        fs_err::write(dir.path().join("acl.hcl"), config).unwrap();
+        client.http_ok("PUT", "/v1/agent/reload", "");
+        let services = client.http_ok("GET", "/v1/catalog/services?cached", "");
+        assert_eq!(services.contains("consul"), token == "root");
+    }
+}
+
+#[test]
+fn status_names_the_agents_with_weaker_settings() {
+    let server = start_server("deny");
+    let deny = r#"enabled = true default_policy = "deny""#;
+    let _clients = [("c1", ""), ("c2", "enabled = true"), ("c3", deny)].map(|(node, settings)| {
+        start_client(&server, node, &format!(r#"acl {{ {settings} tokens {{ agent = "root" }} }}"#))
+    });
+    wait_until("the status has both notices and no problem", || {
+        let (code, output) = run_status(&server, "root");
+        let has = |key, node| output.lines().any(|it| it.contains(key) && it.ends_with(node));
+        code == Some(0) && has("acl.enabled", ": c1") && has("acl.default_policy", ": c2")
+    });
+    assert!(!run_status(&server, "").1.contains("c1"));
+}
+
+fn start_server(policy: &str) -> TestAgent {
+    let tokens = r#"tokens { initial_management = "root" }"#;
+    let acl = format!(r#"acl {{ enabled = true default_policy = "{policy}" {tokens} }}"#);
+    TestAgent::dev().args(["-datacenter", "mismatch", "-hcl", &acl]).start()
+}
+
+fn start_client(server: &TestAgent, node: &str, config: &str) -> TestAgent {
+    join(server, TestAgent::dev(), node).args(["-hcl", config]).start()
+}
+
+fn join(server: &TestAgent, agent: AgentBuilder, node: &str) -> AgentBuilder {
+    let members = server.http_ok("GET", "/v1/agent/members?token=root", "");
+    let members: Vec<Value> = serde_json::from_str(&members).unwrap();
+    let address = format!("127.0.0.1:{}", members[0]["Port"]);
+    agent.args(["-server=false", "-node", node, "-retry-join", &address, "-datacenter", "mismatch"])
+}
+
+fn put(server: &TestAgent, path: &str, body: &Value) -> Value {
+    let response = server.http_ok("PUT", &format!("/v1/acl/{path}?token=root"), &body.to_string());
+    serde_json::from_str(&response).unwrap()
+}
+
+/// Returns a link to the new policy.
+fn create_policy(server: &TestAgent, rules: &str) -> Value {
+    let name = rules.replace(|it: char| !it.is_ascii_alphabetic(), "");
+    json!({"ID": put(server, "policy", &json!({"Name": name, "Rules": rules}))["ID"]})
+}
+
+fn grant_to_anonymous(server: &TestAgent, rules: &str) {
+    let token = json!({"Policies": [create_policy(server, rules)]});
+    put(server, "token/00000000-0000-0000-0000-000000000002", &token);
+}
+
+fn create_token(server: &TestAgent, rules: &str) -> String {
+    let token = put(server, "token", &json!({"Policies": [create_policy(server, rules)]}));
+    token["SecretID"].as_str().unwrap().to_owned()
+}
+
+fn wait_for_services(server: &TestAgent, expected: &[&str]) {
+    wait_until(&format!("the catalog has {expected:?}"), || {
+        let services = server.http_ok("GET", "/v1/catalog/services?token=root", "");
+        serde_json::from_str::<Value>(&services).unwrap().as_object().unwrap().keys().eq(expected)
+    });
+}
