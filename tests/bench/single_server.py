@@ -42,6 +42,9 @@ def dns(command: list[str]) -> None:
         # The zones of Knot and NSD never change.
         if "after a change" not in title or server not in ("Knot", "NSD"):
             costs[title][server].append(int(nanoseconds) / 1_000)
+    light_load = [*flags[:2], "--only=a3", "--sockets=1", "--window=4"]
+    for title, server, nanoseconds in collect(command + light_load, DNS_LINE):
+        costs[f"{title}, 4 queries in flight"][server].append(int(nanoseconds) / 1_000)
     print_table(["query", "lictor (µs)", *(f"{peer} ÷ lictor" for peer in peers)], [
         [title, format_number(statistics.median(it["lictor"])),
          *(format_ratio(it[peer], it["lictor"]) for peer in peers)]
