@@ -94,7 +94,7 @@ impl MaintenanceTarget {
     /// Returns the shell command that ends a maintenance of this target.
     #[must_use]
     pub fn disable_command(&self, kind: MaintenanceKind) -> String {
-        let node = self.node().filter(|_| kind != MaintenanceKind::Agent);
+        let node = if kind == MaintenanceKind::Agent { None } else { self.node() };
         let node = node.map(|node| format_flag("node", node.as_str())).unwrap_or_default();
         let service = match self {
             Self::Node(_) => String::new(),

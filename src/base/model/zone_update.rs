@@ -54,8 +54,10 @@ impl ZoneRecord {
     /// Returns the serial if this is an SOA record.
     #[must_use]
     pub fn serial(&self) -> Option<u32> {
-        let numbers =
-            self.data.last_chunk::<SOA_NUMBERS_BYTES>().filter(|_| self.kind == SOA_TYPE)?;
+        if self.kind != SOA_TYPE {
+            return None;
+        }
+        let numbers = self.data.last_chunk::<SOA_NUMBERS_BYTES>()?;
         numbers.first_chunk().copied().map(u32::from_be_bytes)
     }
 

@@ -100,7 +100,7 @@ impl PeerRestriction {
     /// for server-to-server traffic.
     #[must_use]
     pub fn refusal_reason(&self, is_for_servers: bool) -> Option<&str> {
-        self.all.or_else(|| self.server_only.as_deref().filter(|_| is_for_servers))
+        if is_for_servers { self.all.or(self.server_only.as_deref()) } else { self.all }
     }
 
     /// Returns the reason for refusing a connection in the Enrolment lane, if any.
@@ -194,7 +194,7 @@ impl AgentTls {
         contexts: &TlsContexts,
         chain: &[CertificateDer<'_>],
     ) -> PeerRestriction {
-        let names = contexts.names.as_ref().filter(|_| contexts.verifies_incoming);
+        let names = if contexts.verifies_incoming { contexts.names.as_ref() } else { None };
         let server_only = names.and_then(|names| find_server_identity_error(names, chain.first()));
         let mut restriction =
             PeerRestriction { server_only, may_enrol: true, ..PeerRestriction::default() };
@@ -247,7 +247,7 @@ impl AgentTls {
                 let datacenters = self.0.datacenters.load();
                 // An enrolled cluster has one datacenter, whatever the WAN pool's members claim.
                 let is_enrolled = contexts.issuance() == Some(&Issuance::Enrolled);
-                let datacenter = datacenters.get(&to).filter(|_| !is_enrolled);
+                let datacenter = if is_enrolled { None } else { datacenters.get(&to) };
                 let name = names.for_datacenter(datacenter.unwrap_or(&names.datacenter));
                 ServerName::try_from(name).map_err(io::Error::other)?
             }

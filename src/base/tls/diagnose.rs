@@ -186,7 +186,9 @@ fn diagnose_certificate_chain(
         TlsFinding::new("valid", validity),
         TlsFinding::new("names", name_result),
     ];
-    if let Some(error) = error.filter(|_| findings.iter().all(|finding| finding.is_ok)) {
+    if let Some(error) = error
+        && findings.iter().all(|finding| finding.is_ok)
+    {
         findings.push(TlsFinding::new("certificate", Err(error.to_string())));
     }
     findings

@@ -170,7 +170,9 @@ impl HistoryEntry {
     pub fn in_container(mut self, container_output: &str, has_passed: bool) -> Self {
         let state =
             requested_container_state(container_output).or((!has_passed).then_some("starting"));
-        if let Some(state) = state.filter(|_| self.is_check_turning_critical()) {
+        if let Some(state) = state
+            && self.is_check_turning_critical()
+        {
             state.clone_into(&mut self.state);
         }
         self

@@ -236,7 +236,7 @@ impl ServiceEvent {
             || {
                 (
                     self.service.clone(),
-                    self.node.clone().filter(|_| !self.is_cluster_wide),
+                    if self.is_cluster_wide { None } else { self.node.clone() },
                     self.id.clone(),
                 )
             },
