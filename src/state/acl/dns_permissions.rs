@@ -54,7 +54,9 @@ impl DnsPermissions {
     /// Otherwise a name is readable only if both the rules sent by the agent and this server's DNS
     /// token allow it.
     pub async fn authorizer_for_cross_dc_query(&self, tokens: &dyn TokenResolver) -> Authorizer {
-        if let Some(secret) = self.secret.as_ref().filter(|_| tokens.is_acl_enabled()) {
+        if let Some(secret) = &self.secret
+            && tokens.is_acl_enabled()
+        {
             let principal = Principal::Token(secret.clone());
             if let Some(lookup) = tokens.fetch_token(&principal) {
                 // A failed token lookup needs no handling here: `tokens.authorizer` below then

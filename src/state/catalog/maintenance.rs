@@ -107,9 +107,10 @@ impl Catalog {
                 .until
                 .map_or_else(|| reason.to_owned(), |until| format!("{reason} (until {until})"))
         });
-        let failover = id
-            .filter(|_| !self.failovers.is_empty())
-            .and_then(|id| self.describe_failover_exclusion(node, id));
+        let failover = match id {
+            Some(id) if !self.failovers.is_empty() => self.describe_failover_exclusion(node, id),
+            _ => None,
+        };
         failover.into_iter().chain(maintenance).reduce(|first, second| format!("{first}; {second}"))
     }
 

@@ -194,8 +194,8 @@ impl Instance {
     /// Falls back to the node's tagged address if the instance uses the node's address.
     pub(in crate::catalog) fn tagged_address(&self, key: &str) -> Option<&str> {
         let own = self.service.tagged_addresses.get(key).map(|it| &*it.address);
-        let node = self.node.tagged_addresses.get(key).filter(|_| self.service.address.is_none());
-        own.or(node.map(String::as_str))
+        let node = self.node.tagged_addresses.get(key).map(String::as_str);
+        if self.service.address.is_none() { own.or(node) } else { own }
     }
 
     /// Returns whether the instance is critical only because of checks that have not run yet.

@@ -36,7 +36,10 @@ impl ClusterStatus {
     #[must_use]
     pub fn confirmed_servers(&self, view: &View, members: &[Member]) -> Vec<Member> {
         let mut servers: Vec<_> = members.iter().filter(|it| it.is_server()).cloned().collect();
-        for server in servers.iter_mut().filter(|_| self.leader.is_some()) {
+        if self.leader.is_none() {
+            return servers;
+        }
+        for server in &mut servers {
             if self.peers.iter().any(|peer| Some(peer.id) == server.tags.raft_id()) {
                 server.status = view.confirmed_status(server);
             }

@@ -78,9 +78,11 @@ impl ViewPublisher {
 
     fn store(&self, mut view: View, changes: Option<&Changes>) {
         // A client agent must look up a service anyway, to mark it as used.
-        view.stamps = match changes.filter(|_| view.has_entire_catalog()) {
-            Some(changes) => self.load().stamps.after_changes(&changes.topics),
-            None => self.load().stamps.after_any_change(),
+        view.stamps = match changes {
+            Some(changes) if view.has_entire_catalog() => {
+                self.load().stamps.after_changes(&changes.topics)
+            }
+            _ => self.load().stamps.after_any_change(),
         };
         self.shared.current.store(Arc::new(view));
     }

@@ -67,7 +67,7 @@ impl OwnerRules<'_> {
         skips_node_update: bool,
     ) -> Result<(), Denial> {
         let entry = self.before.node(node.folded());
-        let attributes = node_info.as_ref().filter(|_| !skips_node_update);
+        let attributes = if skips_node_update { None } else { node_info.as_ref() };
         if !entry
             .is_some_and(|it| attributes.is_none_or(|new| has_node_attributes(&it.node, node, new)))
         {

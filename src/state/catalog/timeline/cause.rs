@@ -145,8 +145,8 @@ fn list_edits(old: &Instance, new: &Instance) -> Vec<String> {
     let tagged = |key| describe(key, [old, new].map(|it| it.tagged_address(key).unwrap_or("none")));
     let edits = [
         describe("address", [old.address(), new.address()]),
-        tagged("lan_ipv4").filter(|_| old.address() == new.address()),
-        tagged("lan_ipv6").filter(|_| old.address() == new.address()),
+        if old.address() == new.address() { tagged("lan_ipv4") } else { None },
+        if old.address() == new.address() { tagged("lan_ipv6") } else { None },
         describe("port", [&old.service.port, &new.service.port]),
         describe("priority", [&old.service.priority, &new.service.priority]),
     ];

@@ -55,7 +55,7 @@ pub(super) fn start(
         reason: reason.clone(),
         accessor: accessor.clone(),
         since: before.map_or(now, |it| it.since),
-        until: duration.filter(|_| !is_failover).map(|duration| now.after(duration)),
+        until: if is_failover { None } else { duration.map(|duration| now.after(duration)) },
         is_failover,
         is_shared: shared.is_some(),
     };

@@ -121,7 +121,7 @@ fn clear_unsupported_check_fields(catalog: &mut Catalog, restore: &CommitRestore
     let nodes = catalog.nodes.clone();
     for check in nodes.values().flat_map(|entry| entry.checks.values()) {
         let has_passed_before = check.has_passed_before && restore.keeps_check_history;
-        let settings = check.settings.clone().filter(|_| restore.keeps_check_settings);
+        let settings = if restore.keeps_check_settings { check.settings.clone() } else { None };
         if has_passed_before == check.has_passed_before
             && settings == check.settings
             && check.has_result.is_none()

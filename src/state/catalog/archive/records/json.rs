@@ -37,8 +37,12 @@ fn to_json(value: &Value, binary_fields: &[&str]) -> Json {
         Value::Map(entries) => {
             let entries = entries.iter().map(|(key, value)| {
                 let name = String::unpack(key).unwrap_or_else(|_| key.to_string());
-                let bytes = value.as_slice().filter(|_| binary_fields.contains(&name.as_str()));
-                (name, bytes.map_or_else(|| to_json(value, &[]), to_base64))
+                match value.as_slice() {
+                    Some(bytes) if binary_fields.contains(&name.as_str()) => {
+                        (name, to_base64(bytes))
+                    }
+                    _ => (name, to_json(value, &[])),
+                }
             });
             Json::Object(entries.collect())
         }
