@@ -37,7 +37,7 @@ pub(super) enum DenialKind {
 
 impl SharedDenials {
     pub(super) fn get(&mut self, key: DenialKey, view: &View) -> Option<&mut EncodedAnswer> {
-        self.answers.get_mut(&key).filter(|_| self.revision == view.revision())
+        if self.revision == view.revision() { self.answers.get_mut(&key) } else { None }
     }
 
     pub(super) fn insert(&mut self, key: DenialKey, encoded: EncodedAnswer, view: &View) {

@@ -48,7 +48,8 @@ pub(super) fn encode_timestamp(
 ) -> Result<(), ZoneSyntaxError> {
     let seconds = match token.raw.len() {
         14 => parse_timestamp(token.raw),
-        _ => token.raw.parse::<u32>().ok().filter(|_| !token.raw.starts_with('+')),
+        _ if token.raw.starts_with('+') => None,
+        _ => token.raw.parse::<u32>().ok(),
     };
     let seconds = seconds
         .ok_or_else(|| token.error("is not a valid timestamp").hint("write `YYYYMMDDHHmmSS`"))?;
@@ -59,7 +60,8 @@ pub(super) fn encode_timestamp(
 fn parse_timestamp(text: &str) -> Option<u32> {
     let part = |from: usize, to: usize| {
         let digits = text.get(from..to)?;
-        digits.parse::<u16>().ok().filter(|_| digits.bytes().all(|digit| digit.is_ascii_digit()))
+        let is_number = digits.bytes().all(|digit| digit.is_ascii_digit());
+        if is_number { digits.parse::<u16>().ok() } else { None }
     };
     let two_digits = |from: usize| part(from, from + 2).and_then(|part| u8::try_from(part).ok());
     let month = Month::try_from(two_digits(4)?).ok()?;

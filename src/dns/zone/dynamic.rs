@@ -59,11 +59,8 @@ fn build_rrsets(records: &[ZoneRecord]) -> NodeRrsets {
 pub fn decode_rdata(type_code: u16, wire: &[u8]) -> Option<RData> {
     let is_well_formed = layout::find_by_type_code(type_code)
         .is_none_or(|layout| wire::matches_layout(layout.fields, wire));
-    field::rdata_from_wire(
-        type_code,
-        wire,
-        u16::try_from(wire.len())
-            .ok()
-            .filter(|_| is_well_formed && !layout::is_meta_type(type_code))?,
-    )
+    if !is_well_formed || layout::is_meta_type(type_code) {
+        return None;
+    }
+    field::rdata_from_wire(type_code, wire, u16::try_from(wire.len()).ok()?)
 }

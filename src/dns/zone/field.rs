@@ -337,8 +337,9 @@ pub(super) fn encode_character_string(
 /// Appends a TXT token. `a="b c"` becomes the two strings `a=` and `b c`, as in BIND and NSD.
 fn encode_txt_token(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {
     let pair = token.raw.strip_suffix('"').and_then(|raw| raw.split_once("=\""));
-    let Some((before, quoted)) = pair.filter(|_| !token.is_quoted) else {
-        return encode_character_string(token, wire);
+    let (before, quoted) = match pair {
+        Some(pair) if !token.is_quoted => pair,
+        _ => return encode_character_string(token, wire),
     };
     encode_character_string(
         ZoneToken { raw: token.raw.get(..=before.len()).unwrap_or_default(), ..token },
@@ -416,7 +417,7 @@ fn encode_eui(
     let pairs: Vec<Option<u8>> = token
         .raw
         .split('-')
-        .map(|pair| u8::from_str_radix(pair, 16).ok().filter(|_| pair.len() == 2))
+        .map(|pair| if pair.len() == 2 { u8::from_str_radix(pair, 16).ok() } else { None })
         .collect();
     let pairs: Option<Vec<u8>> = pairs.into_iter().collect();
     let Some(pairs) = pairs.filter(|pairs| pairs.len() == bytes) else {

@@ -86,7 +86,7 @@ pub(super) fn parse_type_code(mnemonic: &str) -> Option<u16> {
     let is_number = start.eq_ignore_ascii_case("TYPE")
         && !digits.is_empty()
         && digits.bytes().all(|byte| byte.is_ascii_digit());
-    digits.parse().ok().filter(|_| is_number)
+    if is_number { digits.parse().ok() } else { None }
 }
 
 /// Formats a type code as its mnemonic, or as `TYPEn` if it has none.

@@ -300,8 +300,10 @@ impl StaticZone {
         }
         // RFC 4035 §2.5: a CNAME's owner has its own NSEC record, so NSEC queries do not follow the
         // CNAME.
-        let cname = sets.get(RecordType::CNAME).filter(|_| qtype != RecordType::NSEC);
-        let Some(cname) = cname else { return Some(ZoneOutcome::NoData) };
+        let cname = match sets.get(RecordType::CNAME) {
+            Some(cname) if qtype != RecordType::NSEC => cname,
+            _ => return Some(ZoneOutcome::NoData),
+        };
         let Some(data @ RData::CNAME(target)) = cname.data().first() else {
             return Some(ZoneOutcome::NoData);
         };

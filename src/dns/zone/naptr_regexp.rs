@@ -73,7 +73,7 @@ fn skip_repetition_bound(pattern: &[u8]) -> Option<&[u8]> {
     let (min, max) = bound.split_once(',').unwrap_or((bound, ""));
     let min: u8 = min.parse().ok()?;
     let max = if max.is_empty() { min } else { max.parse().ok()? };
-    pattern.get(end + 1..).filter(|_| min <= max)
+    if min <= max { pattern.get(end + 1..) } else { None }
 }
 
 /// Skips a bracket expression and returns the rest of the pattern. `list` starts after the `[`.

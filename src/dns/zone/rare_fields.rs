@@ -137,7 +137,7 @@ pub(super) fn encode_locator(
 ) -> Result<(), ZoneSyntaxError> {
     let group = |text: &str| {
         let is_group = (1..=4).contains(&text.len()) && !text.starts_with('+');
-        u16::from_str_radix(text, 16).ok().filter(|_| is_group)
+        if is_group { u16::from_str_radix(text, 16).ok() } else { None }
     };
     let groups: Option<Vec<u16>> = token.raw.split(':').map(group).collect();
     let groups = groups.filter(|groups| groups.len() == 4).ok_or_else(|| {

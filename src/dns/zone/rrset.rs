@@ -49,8 +49,10 @@ impl Rrset {
     /// Returns the TTL of one of the records. Only RRSIG records differ from [`Rrset::ttl`]: each
     /// has the TTL of the RRset that it covers (RFC 4034 §3).
     pub(crate) fn record_ttl(&self, data: &RData) -> Ttl {
-        let signature =
-            field::undecoded_rdata_bytes(data).filter(|_| self.record_type == RecordType::RRSIG);
+        if self.record_type != RecordType::RRSIG {
+            return self.ttl;
+        }
+        let signature = field::undecoded_rdata_bytes(data);
         let original = signature.and_then(|wire| wire.get(4..)?.first_chunk());
         original.map_or(self.ttl, |ttl| Ttl(u32::from_be_bytes(*ttl)))
     }

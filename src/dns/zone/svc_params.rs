@@ -186,7 +186,7 @@ fn parse_key(name: &str) -> Option<u16> {
     }
     let digits = name.strip_prefix("key")?;
     let is_number = digits.bytes().all(|byte| byte.is_ascii_digit());
-    digits.parse().ok().filter(|_| is_number)
+    if is_number { digits.parse().ok() } else { None }
 }
 
 fn encode_value(
@@ -225,7 +225,7 @@ fn encode_value(
         NO_DEFAULT_ALPN | OHTTP => {}
         PORT => {
             let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
-            let port: Option<u16> = text.parse().ok().filter(|_| is_digits);
+            let port: Option<u16> = if is_digits { text.parse().ok() } else { None };
             bytes.extend(port.ok_or_else(|| invalid("a port"))?.to_be_bytes());
         }
         IPV4_HINT => {

@@ -283,8 +283,8 @@ impl Iterator for TokenBytes<'_> {
             return Some(Ok(TokenByte { byte: second, is_escaped: true }));
         }
         let digits = self.rest.get(..3).and_then(|digits| std::str::from_utf8(digits).ok());
-        let is_number = digits.is_some_and(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
-        let byte = digits.filter(|_| is_number).and_then(|text| text.parse::<u8>().ok());
+        let digits = digits.filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
+        let byte = digits.and_then(|text| text.parse::<u8>().ok());
         let Some(byte) = byte else { return Some(Err(invalid())) };
         self.rest = self.rest.get(3..).unwrap_or_default();
         Some(Ok(TokenByte { byte, is_escaped: true }))

@@ -287,7 +287,10 @@ fn find_cname_or_dname_conflict(
         ));
     }
     // A CNAME must not coexist with other data (RFC 1034 §3.6.2), except its signatures (RFC 4035 §2.5).
-    let cname = cname.filter(|_| !matches!(type_code, CNAME | RRSIG))?;
+    if matches!(type_code, CNAME | RRSIG) {
+        return None;
+    }
+    let cname = cname?;
     let message = format!("`{}` has {mnemonic} and also the CNAME at", format_labels_as_name(path));
     Some((message, cname, "a name with a CNAME cannot have other records"))
 }

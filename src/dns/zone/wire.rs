@@ -59,7 +59,11 @@ pub(super) fn skip_field(field: RdataField, wire: &[u8]) -> Option<&[u8]> {
             consists_of_repeated_field(RdataField::String, skip_string(wire)?).then_some(&[])
         }
         RdataField::CaaTag | RdataField::Hash => {
-            skip_string(wire).filter(|_| wire.first() != Some(&0))
+            if wire.first() == Some(&0) {
+                None
+            } else {
+                skip_string(wire)
+            }
         }
         RdataField::Text => Some(&[]),
         RdataField::Hex

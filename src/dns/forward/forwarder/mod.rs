@@ -317,7 +317,7 @@ impl ForwarderInner {
         let problem = health::find_problem(&upstreams.config.recursors, &defects);
         let is_raised = problem.is_some();
         problems.set(ProblemSource::Recursors, problem);
-        let notice = health::describe_failing_recursors(&defects).filter(|_| !is_raised);
+        let notice = if is_raised { None } else { health::describe_failing_recursors(&defects) };
         let notice = notice.or_else(|| {
             (self.may_need_recursors()
                 && system::is_only_name_server(&self.listeners, &self.options))

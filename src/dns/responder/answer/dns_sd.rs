@@ -111,7 +111,7 @@ impl AnswerContext<'_> {
         let labels: Vec<_> = self.question.name.labels().collect();
         let ([_, b"_sub", service_type @ ..] | service_type) = labels.as_slice();
         let is_type = matches!(service_type, [[b'_', ..], b"_tcp" | b"_udp", ..]);
-        WireName::root().prepend_labels(service_type.iter().copied()).filter(|_| is_type)
+        if is_type { WireName::root().prepend_labels(service_type.iter().copied()) } else { None }
     }
 
     /// Builds a PTR record for each instance, with its SRV and TXT records as additional data (RFC

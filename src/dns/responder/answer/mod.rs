@@ -284,14 +284,8 @@ impl AnswerContext<'_> {
 
     /// Returns the target of the answer's CNAME, if it should be followed.
     fn cname_to_follow(&self, answer: &Answer) -> Option<Name> {
-        answer
-            .answers
-            .first()?
-            .record
-            .data
-            .cname_target()
-            .filter(|_| self.question.should_follow_cnames())
-            .cloned()
+        let target = answer.answers.first()?.record.data.cname_target()?;
+        self.question.should_follow_cnames().then(|| target.clone())
     }
 
     /// Returns whether the query name is an intermediate name such as `service.consul` or

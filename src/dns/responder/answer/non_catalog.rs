@@ -156,7 +156,9 @@ impl AnswerContext<'_> {
                 entry.record.data.cname_target().filter(|name| self.is_in_catalog_domain(name))?;
             Some((at, name.clone()))
         });
-        if let Some((at, name)) = catalog_cname.filter(|_| self.question.should_follow_cnames()) {
+        if let Some((at, name)) = catalog_cname
+            && self.question.should_follow_cnames()
+        {
             upstream.answers.truncate(at + 1);
             return Answer {
                 cname_target: Some(name),

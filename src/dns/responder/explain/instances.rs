@@ -232,10 +232,12 @@ pub(super) fn explain_instances_with_filter(
         let networks = &answer_context.config().settings.external_check_networks;
         let view = answer_context.context.view;
         let not_checked = instance.checks().find_map(|it| view.why_not_checked(it, networks));
-        let reason = match not_checked.filter(|_| view.has_entire_catalog()) {
-            Some(cause) => format!("not checked: {cause}; by its stored status, {reason}"),
+        let reason = match not_checked {
+            Some(cause) if view.has_entire_catalog() => {
+                format!("not checked: {cause}; by its stored status, {reason}")
+            }
             // A client agent caches no check definitions.
-            None if !view.has_entire_catalog()
+            _ if !view.has_entire_catalog()
                 && instance.node.meta.contains_key(EXTERNAL_NODE_META_KEY)
                 && instance.checks().next().is_some() =>
             {
@@ -243,7 +245,7 @@ pub(super) fn explain_instances_with_filter(
                     "by its stored status, {reason}; `lictor status` shows whether it is checked"
                 )
             }
-            None => reason,
+            _ => reason,
         };
         let reason = match instance.service.meta.get(KUBERNETES_NAMESPACE_META_KEY) {
             Some(namespace) if !view.has_entire_catalog() => format!(

@@ -134,9 +134,9 @@ pub fn build_transfer(
     writer.add_rrset(&soa);
     // RFC 1995 §2, §4: an IXFR reply with only the SOA means "up to date" or "retry over TCP".
     // Otherwise the full zone is a valid reply.
-    let serials = source
-        .serial()
-        .zip(ixfr_client_serial(incoming.bytes).filter(|_| question.qtype == RecordType::IXFR));
+    let is_ixfr = question.qtype == RecordType::IXFR;
+    let serials =
+        if is_ixfr { source.serial().zip(ixfr_client_serial(incoming.bytes)) } else { None };
     if !transport_allows_one_reply_only(incoming)
         && serials.is_none_or(|(local, client_serial)| is_newer_serial(local, client_serial))
     {
@@ -175,7 +175,7 @@ fn ixfr_client_serial(bytes: &[u8]) -> Option<u32> {
     let (_owner, record_type, _class_ttl_and_length) =
         (cursor.read_name()?, cursor.read_u16()?, cursor.read_bytes(8)?);
     let _names = (cursor.read_name()?, cursor.read_name()?);
-    cursor.read_u32().filter(|_| RecordType::from(record_type) == RecordType::SOA)
+    if RecordType::from(record_type) == RecordType::SOA { cursor.read_u32() } else { None }
 }
 
 fn rrset_records(owner: &Name, set: &Rrset) -> Vec<ResourceRecord> {

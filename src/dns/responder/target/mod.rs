@@ -348,8 +348,10 @@ fn classify_service<'a>(labels: &[Cow<'a, str>], config: &DnsConfig) -> NameKind
 /// Classifies the names that DNS-SD adds to those of RFC 2782 (RFC 6763 §4.1, §7.1, §9, §11).
 fn classify_dns_sd<'a>(labels: &[Cow<'a, str>]) -> Option<NameKind<'a>> {
     let [before @ .., service_type, transport] = labels else { return None };
-    let name =
-        strip_underscore(service_type).filter(|_| transport == "_tcp" || transport == "_udp")?;
+    if transport != "_tcp" && transport != "_udp" {
+        return None;
+    }
+    let name = strip_underscore(service_type)?;
     let is_meta = name == "dns-sd" && transport == "_udp";
     Some(match before {
         [] if is_meta => NameKind::Empty,

@@ -118,7 +118,7 @@ fn classify_partial_reverse_name(
 
 fn parse_octet(label: &str) -> Option<u8> {
     let is_canonical = !label.starts_with(['0', '+']) || label == "0";
-    label.parse().ok().filter(|_| is_canonical)
+    if is_canonical { label.parse().ok() } else { None }
 }
 
 fn parse_nibble(label: &str) -> Option<u32> {

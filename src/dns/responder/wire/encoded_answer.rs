@@ -212,7 +212,9 @@ fn srv_target_spans(answer: &Answer, records: &[EncodedRecord]) -> Vec<Option<By
         let (RecordData::Srv { .. }, Some(glue)) = (&entry.record.data, entry.address_glue) else {
             continue;
         };
-        if let Some(target) = targets.get_mut(glue.set_index).filter(|_| glue.is_for_target) {
+        if glue.is_for_target
+            && let Some(target) = targets.get_mut(glue.set_index)
+        {
             let start = record.span.start + u32::from(record.target_at);
             *target = Some(ByteSpan { start, end: record.span.end });
         }

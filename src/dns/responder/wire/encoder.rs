@@ -49,7 +49,7 @@ impl<'a> RecordEncoder<'a> {
                 Some(question) if question.class == CLASS_CHAOS => CLASS_CHAOS,
                 Some(_) | None => CLASS_IN,
             },
-            compressible_qname: name.filter(|_| is_compressed),
+            compressible_qname: if is_compressed { name } else { None },
             qname: name,
             name_offsets: Vec::new(),
             should_remember_names: is_compressed && order == AnswerOrder::Fixed,
@@ -270,10 +270,10 @@ impl<'a> RecordEncoder<'a> {
             && self.name_offsets.len() < NAME_OFFSETS_MAX
         {
             let position = self.base_offset + at + skipped;
-            let Some(rest) = folded.get(skipped..).filter(|_| position <= POINTER_OFFSET_MAX)
-            else {
+            if POINTER_OFFSET_MAX < position {
                 return;
-            };
+            }
+            let Some(rest) = folded.get(skipped..) else { return };
             self.name_offsets.push((rest.to_vec(), u16::try_from(position).unwrap_or_default()));
             skipped += 1 + rest.first().copied().map_or(0, usize::from);
         }

@@ -338,7 +338,7 @@ impl AnswerContext<'_> {
             let mut record = AnswerRecord::new(OwnerName::Question, ttl, data);
             // As in Consul, the TXT records are owned by the node name, even if the service has a
             // different address.
-            if let Some(name) = node_name.filter(|_| has_txt) {
+            if has_txt && let Some(name) = node_name {
                 record.txt_glue = Some(glue_builder.add_txt_glue(
                     node,
                     name,
