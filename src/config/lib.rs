@@ -245,7 +245,7 @@ fn analyze(
     let original = security::enrolment::is_requested(&merged.root).then(|| merged.clone());
     let enrolment =
         security::enrolment::apply_enrolment(&mut diagnostics, &mut merged.root, dev, purpose);
-    let unenrolled = original.filter(|_| !enrolment.is_enrolled);
+    let unenrolled = if enrolment.is_enrolled { None } else { original };
     let config = build::build_config(&mut diagnostics, dev, &merged.root, enrolment);
     if !config.server {
         security::auto_encrypt::report_auto_config(&mut diagnostics, &merged.root, purpose);

@@ -47,8 +47,8 @@ pub fn parse_acl_rules(text: &str) -> Result<Vec<AclRule>, String> {
                     "Invalid {resource} policy: only keys can be listed, not {name:?}"
                 ));
             }
-            if let Some(configured) =
-                block_attribute(block, "intentions").filter(|_| kind == NamedResource::Service)
+            if kind == NamedResource::Service
+                && let Some(configured) = block_attribute(block, "intentions")
             {
                 parse_access_level("intentions", Some(configured), block)?;
             }

@@ -45,6 +45,6 @@ fn read_name_variable(block: &ConfigValue) -> Option<&str> {
         return None;
     }
     block_attributes(block).try_fold("", |_, field| {
-        as_str(&field.value).filter(|_| field.key.eq_ignore_ascii_case("Name"))
+        if field.key.eq_ignore_ascii_case("Name") { as_str(&field.value) } else { None }
     })
 }

@@ -111,7 +111,8 @@ fn read_service_name(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Opti
 fn read_tags(diagnostics: &mut Diagnostics, value: &ConfigValue, name: &ServiceName) -> Arc<[Tag]> {
     let configured = read::get_list(value, "tags");
     // Consul before 1.0 accepted a single `tag`.
-    let single = value.get("tag").filter(|_| configured.is_empty()).map(std::slice::from_ref);
+    let single =
+        if configured.is_empty() { value.get("tag").map(std::slice::from_ref) } else { None };
     let items = single.unwrap_or(configured);
     let texts: Vec<&str> =
         items.iter().map(|item| read::as_str(item).unwrap_or_default()).collect();

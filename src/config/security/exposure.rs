@@ -32,8 +32,10 @@ impl Config {
         let http = http.filter(|_| self.ports.http.is_some());
         let accepts_any_client = self.ports.https.is_some() && !self.tls.https.verify_incoming;
         let https = self.https_addrs().iter().copied().filter(|_| accepts_any_client);
-        let open = http.chain(https).find(|ip: &IpAddr| !ip.is_loopback());
-        let open = open.filter(|_| self.http.allow_write_from.is_empty())?;
+        let open = http.chain(https).find(|ip: &IpAddr| !ip.is_loopback())?;
+        if !self.http.allow_write_from.is_empty() {
+            return None;
+        }
         let advice = match (self.acl.enabled, self.acl.default_policy) {
             (true, DefaultPolicy::Deny) => return None,
             (true, DefaultPolicy::Allow) => {

@@ -97,7 +97,9 @@ fn read_rpc_and_https_tls(
     match config.issuance {
         Issuance::Enrolled => {
             rpc.reject_conflicts_with_enrolment(diagnostics);
-            if let Some(key) = for_api.verify_incoming_key.filter(|_| !config.https.has_ca()) {
+            if !config.https.has_ca()
+                && let Some(key) = for_api.verify_incoming_key
+            {
                 let text = format!("`{key}` needs `tls.https.ca_file` to verify HTTPS clients");
                 for_api.report_error_once(diagnostics, key, &text);
             }

@@ -365,10 +365,10 @@ fn normalize_number(raw: &str) -> Option<String> {
     let octal = digits.strip_prefix('0').filter(|rest| !rest.is_empty());
     let is_octal = octal.is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit()));
     if let Some(hex) = hex {
-        let number = u64::from_str_radix(hex, 16).ok().filter(|_| !hex.starts_with('+'))?;
-        return Some(format!("{sign}{number}"));
+        let number = u64::from_str_radix(hex, 16).ok()?;
+        return (!hex.starts_with('+')).then(|| format!("{sign}{number}"));
     }
-    if let Some(octal) = octal.filter(|_| is_octal) {
+    if is_octal && let Some(octal) = octal {
         return u64::from_str_radix(octal, 8).ok().map(|number| format!("{sign}{number}"));
     }
     let has_valid_start = digits.starts_with(|c: char| c.is_ascii_digit() || c == '.');

@@ -79,10 +79,10 @@ fn manual_defaults_match_actual_defaults() {
         // Test only literal defaults that a flag can set. Skip a default that is the name of
         // another key, the keys of service definitions, and keys whose value is a map.
         let value = literal.or(number).filter(|value| !rows.contains_key(value));
-        let Some(value) = value.filter(|_| !key.starts_with("service.") && rows[key] != "map")
-        else {
+        let Some(value) = value else { continue };
+        if key.starts_with("service.") || rows[key] == "map" {
             continue;
-        };
+        }
         let setting = FlagSetting { flag: key.into(), key: key.into(), value: value.into() };
         assert_eq!(render(vec![setting]), render(Vec::new()), "`{key}` is {value} by default");
         tried += 1;

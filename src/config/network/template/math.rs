@@ -79,7 +79,7 @@ fn parse_signed_offset(value: &str, net: IpNet) -> Result<i64, String> {
         IpNet::V4(_) => (-(1 << 32)..1 << 32).contains(number),
         IpNet::V6(_) => true,
     };
-    let number = value.parse().ok().filter(is_in_range).filter(|_| has_sign);
+    let number = if has_sign { value.parse().ok().filter(is_in_range) } else { None };
     number.ok_or_else(|| {
         format!("`math` needs a whole number with a sign, such as \"+1\", not {value:?}")
     })
