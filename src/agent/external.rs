@@ -121,7 +121,10 @@ impl ExternalMonitor {
         now: Now,
     ) -> Option<Command> {
         let is_current = self.schedule.finish_run(run);
-        let monitored = self.checks.get_mut(&run.id).filter(|_| is_current)?;
+        if !is_current {
+            return None;
+        }
+        let monitored = self.checks.get_mut(&run.id)?;
         let entry = view.node(check.node.folded())?;
         let stored = entry.checks.get(&check.id).filter(|it| monitored.is_unchanged(it))?;
         self.schedule.set_postponed(&run.id, result.is_none(), now);

@@ -35,7 +35,7 @@ impl LocalView {
             // The end of a node's maintenance also writes the maintenance checks of its instances.
             let is_ending = matches!(&id, DefinitionId::Check(it)
                 if is_maintenance_id(it.as_str()) && !self.checks.contains_key(it));
-            let node = CheckId::new(NODE_MAINTENANCE).ok().filter(|_| is_ending);
+            let node = if is_ending { CheckId::new(NODE_MAINTENANCE).ok() } else { None };
             let ids = node.map(DefinitionId::Check).into_iter().chain([id]);
             let (author, time) =
                 ids.filter_map(|it| self.authors.get(&it)).max_by_key(|it| it.1)?;

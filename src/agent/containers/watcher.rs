@@ -353,7 +353,9 @@ async fn inspect_container(
     let inspect = |id: &str| fetch_json(client, join_url(root, &["containers", id, "json"]));
     let result = async {
         let mut container: ContainerDetails = inspect(&id).await?;
-        if let Some(owner) = container.network_owner().filter(|_| container.is_running()) {
+        if container.is_running()
+            && let Some(owner) = container.network_owner()
+        {
             let owner = match inspect(owner).await {
                 Err(EngineError::Status(StatusCode::NOT_FOUND, _)) => None,
                 result => Some(result?),

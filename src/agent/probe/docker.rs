@@ -203,7 +203,7 @@ struct ExecState {
 impl ExecState {
     /// Returns the exit code, or `None` if the program is still running.
     fn final_exit_code(&self) -> Option<i64> {
-        self.exit_code.filter(|_| !self.running)
+        if self.running { None } else { self.exit_code }
     }
 }
 

@@ -57,7 +57,10 @@ tokio::task_local! {
 /// Runs a probe. Returns `None` if one of its lookups could not start, which is no evidence about
 /// the target.
 pub(super) async fn run_unless_postponed<T>(probe: impl Future<Output = Option<T>>) -> Option<T> {
-    let run = async { probe.await.filter(|_| !IS_POSTPONED.with(Cell::get)) };
+    let run = async {
+        let result = probe.await;
+        if IS_POSTPONED.with(Cell::get) { None } else { result }
+    };
     IS_POSTPONED.scope(Cell::new(false), run).await
 }
 

@@ -267,9 +267,8 @@ pub(crate) fn plan_sync(
         collect_differing_checks(entry, desired, scope, &moved, &mut diff.deferred_outputs);
     for (id, local) in services.filter_map(|id| desired.local.services.get_key_value(id)) {
         let before = entry.and_then(|entry| entry.services.get(id));
-        let catalog_tags = before.filter(|_| !scope.reregistered.contains(id));
-        let catalog_tags =
-            catalog_tags.filter(|_| local.definition.enable_tag_override).map(|it| &it.tags);
+        let keeps_tags = local.definition.enable_tag_override && !scope.reregistered.contains(id);
+        let catalog_tags = if keeps_tags { before.map(|it| &it.tags) } else { None };
         if let Some(tags) = catalog_tags.filter(|tags| **tags != local.definition.tags) {
             let after = ServiceDefinition { tags: tags.clone(), ..(*local.definition).clone() };
             let before = Arc::clone(&local.definition);

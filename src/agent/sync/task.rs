@@ -359,7 +359,9 @@ impl CatalogSyncer {
                 SyncScope::from_commands(plan.commands.iter().chain(&plan.final_commands));
             pending.add_unsettled_checks(&scope, &entry, &local);
             pending.copy_marks_from(&scope);
-            if let Some(before) = before.filter(|_| self.synced_since.is_some()) {
+            if self.synced_since.is_some()
+                && let Some(before) = before
+            {
                 self.foreign.postpone_removals(&mut plan, &entry, &before, now);
             }
             Box::new(SyncBaseline { local, revision, entry, pending })
@@ -371,7 +373,7 @@ impl CatalogSyncer {
     /// Returns the node's entry in the catalog of the current cluster.
     fn load_entry(&self) -> Option<Arc<NodeEntry>> {
         let entry = self.reader.load().node(self.options.node.folded()).cloned();
-        entry.filter(|_| !self.proposer.is_view_from_previous_cluster())
+        if self.proposer.is_view_from_previous_cluster() { None } else { entry }
     }
 
     /// Selects the services and checks to compare. An incremental sync covers those that changed

@@ -203,7 +203,7 @@ impl AgentTask {
         let change = self.apply_and_log_result(id, status, output);
         let generation = self.publish_view_after_check_change(change);
         // The caller waits for the catalog only if the status changed.
-        Ok(generation.filter(|_| change == CheckChange::Status))
+        Ok(if change == CheckChange::Status { generation } else { None })
     }
 
     fn apply_service_maintenance(

@@ -85,9 +85,9 @@ impl LocalAuthorizer<'_> {
     }
 
     fn can_write_check(&self, check: &CheckDefinition) -> bool {
-        match self.service_name(check).filter(|_| !has_reserved_id(check)) {
-            Some(service) => self.acl.can_write_service(service),
-            None => self.acl.can_write_node(self.node),
+        match self.service_name(check) {
+            Some(service) if !has_reserved_id(check) => self.acl.can_write_service(service),
+            _ => self.acl.can_write_node(self.node),
         }
     }
 

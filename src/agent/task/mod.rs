@@ -455,8 +455,10 @@ fn restore_local_view(
     // updated before an API call returns, while `states.json` is written up to a second later, so
     // after a crash the catalog is more recent. A client agent's cache, in contrast, lacks every
     // result since the agent lost the servers.
-    let entry = catalog.node(options.node.folded()).filter(|_| catalog.has_entire_catalog());
-    let Some(entry) = entry else { return Ok(view) };
+    if !catalog.has_entire_catalog() {
+        return Ok(view);
+    }
+    let Some(entry) = catalog.node(options.node.folded()) else { return Ok(view) };
     for (id, catalog_check) in &entry.checks {
         if view.checks.get(id).is_some_and(|check| check.status != catalog_check.status) {
             local::set_check_result(

@@ -224,9 +224,11 @@ impl Site {
                 }));
             }
             Wait(count) => {
-                for id in self.ttl_checks.iter().filter(|_| self.stopped_at.is_none()) {
-                    agent.update_ttl(&check_id(id), Passing, String::new()).await.unwrap();
-                    self.ttl_awaited_since = None;
+                if self.stopped_at.is_none() {
+                    for id in &self.ttl_checks {
+                        agent.update_ttl(&check_id(id), Passing, String::new()).await.unwrap();
+                        self.ttl_awaited_since = None;
+                    }
                 }
                 advance_time(seconds(count)).await;
             }
