@@ -44,7 +44,10 @@ impl<'a> ServiceRead<'a> {
         service: &str,
         is_blocking: bool,
     ) -> Option<Self> {
-        let name = ServiceName::new(service).ok().filter(|_| !call.is_from_tool)?;
+        if call.is_from_tool {
+            return None;
+        }
+        let name = ServiceName::new(service).ok()?;
         let origin = match call.agent().and_then(|agent| agent.node.as_ref()) {
             _ if call.is_cross_dc() => ConsumerOrigin::Address(call.peer),
             Some(node) => ConsumerOrigin::Node(node.clone()),

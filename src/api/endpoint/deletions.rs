@@ -37,7 +37,9 @@ impl TreeDeletion {
     pub(super) fn prepare(api: &Api, call: &ApiCall, prefix: &KvPrefix) -> Option<Self> {
         let (view, prefix) = (api.services.reader.load_full(), prefix.as_bytes());
         let is_allowed = call.acl.clone().without_missing_rule_log().can_write_key_prefix(prefix);
-        view.kv_pairs_with_prefix(prefix).next().filter(|_| is_allowed)?;
+        if !is_allowed || view.kv_pairs_with_prefix(prefix).next().is_none() {
+            return None;
+        }
         let keys = block_in_place(|| view.kv_pairs_with_prefix(prefix).count());
         Some(Self { prefix: String::from_utf8_lossy(prefix).into_owned(), keys })
     }

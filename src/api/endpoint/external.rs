@@ -133,9 +133,10 @@ fn build_node(
     let stored = entry.map(|it| &it.node);
     // A node with a single instance moves with it.
     let is_shared = entry.is_some_and(|it| !it.services.keys().eq([&service.id]));
-    let kept =
-        stored.filter(|_| is_shared || service.address.is_none()).map(|it| it.address.clone());
-    let address = kept.or_else(|| service.address.clone());
+    let address = match stored {
+        Some(node) if is_shared || service.address.is_none() => Some(node.address.clone()),
+        _ => service.address.clone(),
+    };
     let reservation = || [(RESERVED_NODE_META_KEY.to_owned(), "true".to_owned())].into();
     let mut meta = stored.map_or_else(reservation, |it| it.meta.clone());
     meta.insert(EXTERNAL_NODE_META_KEY.to_owned(), "true".to_owned());

@@ -93,7 +93,9 @@ fn parse_service(call: &ApiCall) -> Result<Option<ServiceName>, ApiError> {
 
 /// A token's description needs `acl:read`.
 pub(super) fn redact_source(call: &ApiCall, source: Option<&mut Attribution>) {
-    if let Some(source) = source.filter(|_| !call.acl.can_read_acl()) {
+    if let Some(source) = source
+        && !call.acl.can_read_acl()
+    {
         source.description.clear();
     }
 }

@@ -53,7 +53,8 @@ pub(crate) fn parse_registration(body: &[u8], view: &View) -> Result<DatacenterC
     if !skip_node_update && root.get_str("Address")?.is_empty() {
         return Err(ApiError::refused("Must provide address if SkipNodeUpdate is not set"));
     }
-    let stored = view.node(node.folded()).filter(|_| !skip_node_update).map(|entry| &*entry.node);
+    let stored =
+        if skip_node_update { None } else { view.node(node.folded()).map(|entry| &*entry.node) };
     let node_info = Some(parse_node_attributes(&root, "NodeMeta", stored)?);
     let service = match root.get_object("Service", "NodeService")? {
         Some(object) => Some(parse_service(&object.reject_unknown_fields(SERVICE_KEYS)?, &node)?),

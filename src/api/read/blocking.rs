@@ -62,7 +62,9 @@ pub(super) async fn wait_until_readable<F: Future<Output = Result<(), ApiError>>
         error = wait_until_too_stale(api, freshness), if is_relayed => return Err(error),
     };
     let acl_changed_at = options.blocking.as_ref().and_then(|block| block.acl_changed_at);
-    if let Some(block) = options.blocking.filter(|_| acl_changed_at.is_none()) {
+    if let Some(block) = options.blocking
+        && acl_changed_at.is_none()
+    {
         let mut too_stale = pin!(wait_until_too_stale(api, freshness));
         let end = tokio::select! {
             biased;

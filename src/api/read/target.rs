@@ -70,7 +70,7 @@ impl PathTarget {
         view: &'v View,
         call: &ReadInputs,
     ) -> Option<&'v Arc<NodeEntry>> {
-        let found = view.node(&self.folded).filter(|_| !call.targets_peered_cluster());
-        found.filter(|entry| call.can_see_node(&entry.node.name))
+        let entry = view.node(&self.folded)?;
+        (!call.targets_peered_cluster() && call.can_see_node(&entry.node.name)).then_some(entry)
     }
 }

@@ -188,7 +188,7 @@ impl RelayingAgent {
             header_value;
         let RelayedByHeader { takes_unprintable, takes_cached, lends_secret, .. } = header_value;
         let selection = header_value.dns_selection.unwrap_or_default();
-        let dns_rights = header_value.dns_rights.filter(|_| !is_abroad);
+        let dns_rights = if is_abroad { None } else { header_value.dns_rights };
         let age_max = Duration::from_millis(discovery_stale_max_ms);
         Self {
             node,
@@ -207,7 +207,7 @@ impl RelayingAgent {
             dns_profile: dns_rights.map(|permissions| {
                 Arc::new(DnsProfile { permissions, selection, format: header_value.dns_format })
             }),
-            dns_only_passing: header_value.dns_only_passing.filter(|_| !is_abroad),
+            dns_only_passing: if is_abroad { None } else { header_value.dns_only_passing },
         }
     }
 }

@@ -203,7 +203,7 @@ impl ApiCall {
     /// token.
     pub(crate) fn token_sent_by_client(&self) -> Option<&str> {
         let is_agent_default = self.agent().is_some_and(|agent| agent.uses_default_secret);
-        self.principal.secret().filter(|_| !is_agent_default)
+        if is_agent_default { None } else { self.principal.secret() }
     }
 
     /// Stores the caller's secret in a definition, if the servers may need it.
@@ -320,8 +320,10 @@ impl ApiCall {
         self.parse_blocking_options(options)?;
         let wait = parse_wait_time(&self.unshared_params, options)?
             .unwrap_or(HASH_WAIT_DEFAULT.min(options.wait_max));
-        let hash = self.params.non_empty_value("hash").filter(|_| self.acl_changed_at.is_none());
-        Ok(hash.map(|hash| (hash, wait)))
+        if self.acl_changed_at.is_some() {
+            return Ok(None);
+        }
+        Ok(self.params.non_empty_value("hash").map(|hash| (hash, wait)))
     }
 
     fn parse_blocking_options(

@@ -36,7 +36,9 @@ pub(crate) fn add_preflight_headers(head: &Parts, response: &mut HeaderMap) {
     for (name, value) in
         [(ACCESS_CONTROL_ALLOW_METHODS, methods), (ACCESS_CONTROL_ALLOW_HEADERS, headers)]
     {
-        if let Some(value) = value.filter(|_| !response.contains_key(&name)) {
+        if !response.contains_key(&name)
+            && let Some(value) = value
+        {
             response.insert(name, value);
         }
     }
@@ -54,9 +56,10 @@ fn is_cross_site(head: &Parts) -> bool {
         return site == "cross-site" || site == "same-site";
     }
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
-    let Some(origin) = text(ORIGIN).filter(|_| is_post_without_preflight(head)) else {
+    let Some(origin) = text(ORIGIN) else { return false };
+    if !is_post_without_preflight(head) {
         return false;
-    };
+    }
     let origin_host = origin.split_once("://").map_or(origin, |(_, origin_host)| origin_host);
     !origin_host.eq_ignore_ascii_case(text(HOST).unwrap_or_default())
 }

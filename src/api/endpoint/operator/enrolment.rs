@@ -57,7 +57,9 @@ async fn create_join_token(api: Api, call: ApiCall, body: Body) -> Result<Respon
     if replaced.is_some_and(|machine| find_raft_peer(&api, &machine.node).is_some()) {
         call.acl.can_write_operator().or_deny("operator:write", "")?;
     }
-    if let Some(machine) = replaced.filter(|_| token.services.is_empty()) {
+    if token.services.is_empty()
+        && let Some(machine) = replaced
+    {
         token.services.clone_from(&machine.services);
     }
     if !api.propose(&call, Command::JoinTokenCreate(Box::new(token.clone()))).await? {

@@ -225,7 +225,9 @@ impl QueryExecution<'_> {
         // If the query has its own token, it is used instead of the caller's.
         let query_auth = Principal::from_secret(Some(&query.token));
         let has_token = query_auth != Principal::Anonymous;
-        if let Some(lookup) = api.services.tokens.fetch_token(&query_auth).filter(|_| has_token) {
+        if let Some(lookup) = api.services.tokens.fetch_token(&query_auth)
+            && has_token
+        {
             lookup.await?;
         }
         let query_auth =

@@ -51,7 +51,7 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
         ArchivedServer { suffrage: u8::from(!server.voter), id: server.id, address: server.address }
     });
     let description = ArchiveMeta {
-        recovery: api.services.backend.recovery_settings().filter(|_| has_recovery),
+        recovery: if has_recovery { api.services.backend.recovery_settings() } else { None },
         ..ArchiveMeta::new(view.revision().0, cluster.term, now.0, members.collect())
     };
     let index = QueryMeta {

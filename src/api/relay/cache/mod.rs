@@ -173,7 +173,10 @@ impl CachedRead {
     fn repeat_if(&self, entry: &Entry, is_allowed: impl Fn(Duration) -> bool) -> Option<Response> {
         let (outage, state) = (self.outage_duration(), entry.state());
         let age = state.age(outage);
-        let stored = state.response.filter(|_| is_allowed(age))?;
+        let stored = state.response?;
+        if !is_allowed(age) {
+            return None;
+        }
         self.record_consumer();
         let mut response = stored.to_response(Some(CacheStatus::Hit { age }), self.peer);
         if outage.is_some() {

@@ -76,7 +76,8 @@ impl CachedRead {
             return None;
         }
         let mut control = CacheControl::parse(head.headers.get(header::CACHE_CONTROL))?;
-        let stale_max = params.non_empty_value("max_stale").filter(|_| kind == ReadKind::Key);
+        let stale_max =
+            if kind == ReadKind::Key { params.non_empty_value("max_stale") } else { None };
         if let Some(text) = stale_max {
             control = CacheControl {
                 age_max: Some(parse_duration(text).ok()?),
@@ -109,7 +110,7 @@ impl CachedRead {
         };
         Some(Self {
             api: api.clone(),
-            blocking: blocking.filter(|_| kind != ReadKind::Expiring),
+            blocking: if kind == ReadKind::Expiring { None } else { blocking },
             needs_leader: kind == ReadKind::Key && !params.has("stale") && stale_max.is_none(),
             consumed: name.map(|name| LookupName::new(name, is_query)),
             has_token_changed: false,

@@ -66,7 +66,7 @@ impl CachedRead {
             match self.fetch_next(&options).await {
                 Ok(Some(response)) if self.api.services.rules.load().allows_cached => {
                     // The server lists this agent as watching only on behalf of a local watcher.
-                    self.consumed = consumed.clone().filter(|_| entry.is_watched());
+                    self.consumed = if entry.is_watched() { consumed.clone() } else { None };
                     entry.set_refresh(Refresh::Current, self.outage_duration());
                     lock(self.table()).store(&self.key, entry, response);
                     let is_confirmed = wait == CONFIRMATION_WAIT || index < entry.state().index();
