@@ -42,7 +42,7 @@ pub(crate) async fn run<T: Send + 'static>(work: BoxFuture<'static, T>) -> T {
 /// Returns Raft's runtime if it exists, and the connections of `lane` belong on it.
 pub(crate) fn runtime_for_lane(lane: RpcLane) -> Option<&'static Handle> {
     let is_raft = matches!(lane, RpcLane::Urgent | RpcLane::Log);
-    RUNTIME.get().filter(|_| is_raft).map(Runtime::handle)
+    if is_raft { RUNTIME.get().map(Runtime::handle) } else { None }
 }
 
 static RUNTIME: OnceLock<Runtime> = OnceLock::new();

@@ -65,8 +65,9 @@ impl Keyring {
         file: Option<PathBuf>,
     ) -> Self {
         let persisted = file.as_deref().map(key_file::load_keys).unwrap_or_default();
-        if let Some(file) =
-            file.as_ref().filter(|_| !persisted.is_empty() && !persisted.contains(key))
+        if let Some(file) = &file
+            && !persisted.is_empty()
+            && !persisted.contains(key)
         {
             tracing::warn!(
                 "`encrypt` is ignored: {} contains different keys, set with `lictor keyring`",

@@ -107,8 +107,10 @@ impl LineageStore {
             change(&mut lineage);
             lineage
         });
-        let has_changed = before != *self.load();
-        let Some(data_dir) = self.data_dir.clone().filter(|_| has_changed) else { return Ok(()) };
+        if before == *self.load() {
+            return Ok(());
+        }
+        let Some(data_dir) = self.data_dir.clone() else { return Ok(()) };
         let current = Arc::clone(&self.current);
         let write = move || {
             let data_dir = lock(&data_dir);

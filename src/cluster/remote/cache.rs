@@ -395,9 +395,10 @@ impl CatalogCache {
                 }
                 // Retry if the data for `key` did not fit into the response, or if a concurrent
                 // update invalidated it.
-                outcome
-                    .filter(|_| is_included)
-                    .ok_or_else(|| "the servers' responses cannot be used".to_owned())
+                match outcome {
+                    Some(outcome) if is_included => Ok(outcome),
+                    _ => Err("the servers' responses cannot be used".to_owned()),
+                }
             })
             .await
     }

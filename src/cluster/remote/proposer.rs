@@ -246,7 +246,7 @@ impl Proposer for RemoteProposer {
     fn cluster_status(&self) -> ClusterStatus {
         let peers = (self.peers)();
         let last_contact = self.cache.time_since_last_confirmation();
-        let server = self.cache.shared.route.current().filter(|_| last_contact.is_zero());
+        let server = if last_contact.is_zero() { self.cache.shared.route.current() } else { None };
         // Report the current server as the leader, because any server forwards requests to the real
         // one.
         let leader = peers.iter().find(|peer| Some(peer.address) == server).map(|peer| peer.id);

@@ -111,7 +111,9 @@ impl CatalogCache {
         let mut reply =
             self.shared.route.forward_dns_query(&*self.shared.transport, request, timeout).await?;
         let (revision, mut state) = (take_revision(&mut reply), lock(&self.shared.state));
-        if let Some(revision) = revision.filter(|_| state.epoch == epoch) {
+        if state.epoch == epoch
+            && let Some(revision) = revision
+        {
             // The subscription then moves to a server with this revision, or detects a rollback.
             state.revision_min = state.revision_min.max(revision);
         }

@@ -219,7 +219,7 @@ fn list_topics(request: &SubscribeRequest) -> Vec<Topic> {
         ExcerptKey::Token(_) => Topic::Acl,
     });
     let tables = [Topic::Nodes, Topic::Services, Topic::Checks];
-    keys.chain(tables.into_iter().filter(|_| request.prefetch.is_some())).collect()
+    if request.prefetch.is_some() { keys.chain(tables).collect() } else { keys.collect() }
 }
 
 /// The start of a refusal by which client agents recognize an older server's lower limit.

@@ -180,7 +180,9 @@ impl Membership {
             let tags = record.tags.as_ref();
             let state = if record.is_alive() { record.state } else { State::Down };
             self.detect_name_conflict(&record.identity, state, tags);
-            if let Some(tags) = tags.filter(|_| record.is_alive()) {
+            if record.is_alive()
+                && let Some(tags) = tags
+            {
                 self.detect_node_id_conflict(&record.identity, tags);
             }
         }

@@ -85,7 +85,10 @@ impl RosterEntry {
     /// which define its role, are known.
     fn to_member(&self) -> Option<Member> {
         let identity = self.swim.as_ref()?.id();
-        let tags = self.tags.as_ref().filter(|_| !self.is_pruned)?;
+        if self.is_pruned {
+            return None;
+        }
+        let tags = self.tags.as_ref()?;
         Some(Member {
             name: identity.name.clone(),
             address: identity.address.ip(),
@@ -205,7 +208,9 @@ impl MemberRoster {
         let mut reaped = Vec::new();
         self.entries.retain(|_, entry| {
             let is_expired = entry.reap_at.is_some_and(|deadline| deadline <= now);
-            reaped.extend(entry.swim.as_ref().filter(|_| is_expired).map(|swim| swim.id().clone()));
+            if is_expired && let Some(swim) = &entry.swim {
+                reaped.push(swim.id().clone());
+            }
             !is_expired
         });
         self.servers.retain(|name| self.entries.contains_key(name));

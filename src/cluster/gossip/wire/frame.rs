@@ -163,7 +163,8 @@ pub(in crate::gossip) async fn read_frame(
     {
         return Err(FrameError::DatagramLimit);
     }
-    Ok(StreamFrame { keyring_operation: frame.keyring_operation.filter(|_| is_encrypted), ..frame })
+    let keyring_operation = if is_encrypted { frame.keyring_operation } else { None };
+    Ok(StreamFrame { keyring_operation, ..frame })
 }
 
 pub(in crate::gossip) async fn write_frame(

@@ -320,7 +320,7 @@ impl Inquiry {
         let (has_answered, has_called) =
             (is_leader || is_recent(self.answered_at), is_recent(self.called_at));
         let is_connected = is_leader || has_called || (has_answered && may_miss_calls);
-        self.connected_since = self.connected_since.or(Some(now)).filter(|_| is_connected);
+        self.connected_since = if is_connected { self.connected_since.or(Some(now)) } else { None };
         if !self.node.is_accused() && !self.node.is_marked_failed {
             return None;
         }

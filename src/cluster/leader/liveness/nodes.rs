@@ -130,8 +130,7 @@ impl NodeSources<'_> {
             standbys: BTreeSet::new(),
             role,
             gossip_address: Some(member.gossip_address()),
-            caller_address: Some(caller_address(member))
-                .filter(|_| !member.tags.has_lost_address()),
+            caller_address: (!member.tags.has_lost_address()).then(|| caller_address(member)),
         })
     }
 
@@ -179,6 +178,6 @@ fn has_old_results(entry: &NodeEntry) -> bool {
 }
 
 fn caller_address(member: &Member) -> SocketAddr {
-    let rpc_port = member.tags.rpc_port().filter(|_| member.is_server());
+    let rpc_port = if member.is_server() { member.tags.rpc_port() } else { None };
     SocketAddr::new(member.address, rpc_port.unwrap_or(member.port))
 }

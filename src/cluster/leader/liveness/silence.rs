@@ -29,8 +29,8 @@ impl SilenceDetector {
         // A total silence continues if `force-leave` reduces the number of agents.
         let applies = (self.is_total && 0 < clients.passing)
             || (clients.has_doubts && CLIENTS_MIN <= clients.passing);
-        self.silent_since =
-            self.silent_since.or(Some(now)).max(clients.last_response).filter(|_| applies);
+        let since = self.silent_since.or(Some(now)).max(clients.last_response);
+        self.silent_since = if applies { since } else { None };
         let is_total = self.duration(now).is_some_and(|time| threshold <= time);
         std::mem::replace(&mut self.is_total, is_total) && !is_total
     }

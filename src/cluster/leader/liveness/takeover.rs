@@ -71,8 +71,10 @@ impl TakeoverTimers {
         for Departure { key, is_absent, standbys } in departures {
             let wait =
                 if is_absent || is_isolated { PRIMARY_RETURN_TIME } else { PRIMARY_FAILURE_TIME };
-            let mut due =
-                previous.get(&key).copied().filter(|_| !is_isolated).unwrap_or(now.after(wait));
+            let mut due = match previous.get(&key) {
+                Some(due) if !is_isolated => *due,
+                _ => now.after(wait),
+            };
             if due <= now && find_silent(&standbys, inquiries, due, now).is_empty() {
                 takeovers.push(FailoverAction::TakeOver(key.0.clone(), key.1));
                 // The write may fail.
@@ -96,6 +98,8 @@ fn find_silent<'a>(
 ) -> Vec<&'a NodeName> {
     let is_alive =
         |it: &Inquiry| it.node.role == NodeRole::Leader || Some(due) <= it.last_sign_of_life();
-    let awaited = standbys.iter().filter(|_| now.since(due) < PRIMARY_RETURN_TIME);
-    awaited.filter(|name| !inquiries.get(*name).is_some_and(is_alive)).collect()
+    if PRIMARY_RETURN_TIME <= now.since(due) {
+        return Vec::new();
+    }
+    standbys.iter().filter(|name| !inquiries.get(*name).is_some_and(is_alive)).collect()
 }

@@ -157,7 +157,7 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         let registration = Box::new(Registration {
             node: member.name.clone(),
             node_info,
-            service: service.clone().filter(|_| !is_service_current),
+            service: if is_service_current { None } else { service.clone() },
             checks: if is_node_current { Vec::new() } else { vec![alive] },
         });
         // The agent of a new node may register the node before this command is applied.

@@ -135,7 +135,10 @@ impl SharedLogState {
         let mut latencies: Vec<Duration> = self.write_latencies.iter().copied().collect();
         latencies.sort_unstable();
         let median = latencies.len().saturating_sub(1) / 2;
-        latencies.get(median).filter(|_| 1 < latencies.len()).copied().unwrap_or_default()
+        match latencies.get(median) {
+            Some(latency) if 1 < latencies.len() => *latency,
+            _ => Duration::ZERO,
+        }
     }
 
     /// Appends an entry to the in-memory cache of the newest entries, so that it can be read before

@@ -49,7 +49,10 @@ impl RaftNode {
         let has_leader = self.inner.leader_contact_status().has_leader;
         let consensus = self.consensus();
         let metrics = consensus.metrics_rx.borrow_watched();
-        let leader = metrics.current_leader.filter(|_| has_leader)?;
+        if !has_leader {
+            return None;
+        }
+        let leader = metrics.current_leader?;
         Some(Leadership { leader, term: metrics.current_term, is_own: leader == self.id() })
     }
 

@@ -303,7 +303,7 @@ impl RaftNode {
         let metrics = self.metrics();
         let is_running = inner.is_running(&metrics);
         let contact = inner.leader_contact_status();
-        let leader = metrics.current_leader.filter(|_| contact.has_leader);
+        let leader = if contact.has_leader { metrics.current_leader } else { None };
         let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
         let peers = metrics.membership_config.nodes();
         let peers = peers.map(|(id, node)| to_raft_peer(*id, node, voters.contains(id)));

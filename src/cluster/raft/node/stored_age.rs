@@ -80,9 +80,10 @@ pub(super) async fn record_leader_contact(inner: Weak<RaftNodeInner>) {
     loop {
         sleep(RECORD_INTERVAL).await;
         let Some(inner) = inner.upgrade() else { return };
-        let Some(path) = inner.stored_age.file.clone().filter(|_| !inner.is_stopping()) else {
+        let Some(path) = inner.stored_age.file.clone() else { return };
+        if inner.is_stopping() {
             return;
-        };
+        }
         let Some(contact) = inner.contact_to_record() else { continue };
         drop(inner);
         // The writes of the log report a failing disk.

@@ -133,7 +133,9 @@ fn list_journals(database: &Path) -> io::Result<Vec<PathBuf>> {
         let path = entry?.path();
         let is_journal = path.extension().is_some_and(|extension| extension == "jnl");
         let number = path.file_stem().and_then(|name| name.to_str()?.parse::<u64>().ok());
-        journals.extend(number.filter(|_| is_journal).map(|number| (number, path)));
+        if is_journal && let Some(number) = number {
+            journals.push((number, path));
+        }
     }
     journals.sort_unstable();
     Ok(journals.into_iter().map(|(_, path)| path).collect())

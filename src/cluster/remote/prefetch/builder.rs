@@ -72,7 +72,7 @@ impl PageBuilder {
             let (change, last_node) = if let Some(change) = packed.flatten() {
                 bytes += change.size_bytes();
                 let is_late = deadline.is_some_and(|it| it <= Instant::now());
-                (change, end.clone().filter(|_| is_late || PREFETCH_PAGE_BYTES <= bytes))
+                (change, if is_late || PREFETCH_PAGE_BYTES <= bytes { end.clone() } else { None })
             } else {
                 let is_wanted = |node: &NodeName| {
                     sent_until < Some(node) && view.has_node_changed_since(node, base)

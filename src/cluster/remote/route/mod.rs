@@ -246,7 +246,8 @@ impl RouteState {
     /// recovered since.
     fn outage_duration(&self) -> Option<Duration> {
         let is_recent = self.servers.is_empty() || self.last_failure.elapsed() < FAILURE_TTL;
-        self.all_lost_since.filter(|_| is_recent).map(|since| since.elapsed())
+        let since = self.all_lost_since?;
+        is_recent.then(|| since.elapsed())
     }
 
     /// Returns whether a request should use the short `OUTAGE_TIMEOUT`: either all servers refuse

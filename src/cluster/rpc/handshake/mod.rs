@@ -88,7 +88,10 @@ impl RpcHello {
             Err(lane) => (REFUSED, format!("this agent knows no lane {lane}: update it")),
         };
         send_reply(stream, version, &refusal).await?;
-        hello.ok().filter(|_| version != REFUSED).ok_or(HandshakeError::Refused(refusal))
+        match hello {
+            Ok(hello) if version != REFUSED => Ok(hello),
+            _ => Err(HandshakeError::Refused(refusal)),
+        }
     }
 
     fn to_bytes(self) -> Vec<u8> {
