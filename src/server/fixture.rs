@@ -93,7 +93,7 @@ impl Host for SimulatedHost {
 
     fn bind_cluster_sockets(&self, config: &Config) -> Result<ClusterSockets, ServerError> {
         let host = &self.options.host;
-        let rpc_port = config.ports.server.filter(|_| config.server);
+        let rpc_port = if config.server { config.ports.server } else { None };
         Ok(ClusterSockets {
             rpc: rpc_port.map(|port| RpcListener::Simulated(host.listen(port), port)),
             lan: config.ports.serf_lan.map(|port| host.bind_gossip_sockets(port)),

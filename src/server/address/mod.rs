@@ -328,7 +328,7 @@ impl AddressMonitor {
         let is_preferred =
             self.temporary.is_some() || self.is_on_same_interface(address, &interfaces);
         self.update_registrations(interfaces).await;
-        if let Some(data_dir) = self.config.data_dir.clone().filter(|_| is_preferred) {
+        if is_preferred && let Some(data_dir) = self.config.data_dir.clone() {
             drop(spawn_blocking(move || choice::store_preference(&data_dir, address)).await);
         }
     }

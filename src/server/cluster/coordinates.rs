@@ -54,7 +54,9 @@ impl CoordinateReporter {
             let current = self.members.coordinate();
             let is_due = next <= Instant::now();
             let has_node = self.reader.load().node(self.node.folded()).is_some();
-            last = last.filter(|_| has_node);
+            if !has_node {
+                last = None;
+            }
             let reported = self.stored_coordinate().or(last);
             let should_report =
                 reported.is_none_or(|reported| is_due && has_coordinate_moved(&reported, &current));

@@ -250,7 +250,7 @@ impl ClusterService {
             backend.raft().map(RaftNode::id),
         );
         let server = settings::build_wan_member(config, identity, &sockets, &member);
-        let tag = backend.cluster_tag().to_tag_value().filter(|_| sockets.lan.is_some());
+        let tag = if sockets.lan.is_some() { backend.cluster_tag().to_tag_value() } else { None };
         Arc::make_mut(&mut member.tags).set(ClusterTag::KEY, tag);
         let lan_pool =
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;

@@ -458,7 +458,8 @@ fn keyring_from_config(kind: PoolKind, config: &Config) -> Keyring {
         PoolKind::Lan => "serf/local.keyring",
         PoolKind::Wan => "serf/remote.keyring",
     };
-    let file = config.data_dir.as_ref().filter(|_| *keeps_changes).map(|dir| dir.join(name));
+    let file =
+        if *keeps_changes { config.data_dir.as_ref().map(|dir| dir.join(name)) } else { None };
     Keyring::with_file(key, !verifies_incoming, !encrypts_outgoing, file)
 }
 

@@ -91,7 +91,7 @@ impl ClusterSockets {
     /// # Errors
     /// Returns [`ServerError::Bind`] if the RPC or LAN port cannot be bound.
     pub(crate) fn bind(config: &Config, binder: &mut DualStackBinder) -> Result<Self, ServerError> {
-        let rpc_port = config.ports.server.filter(|_| config.server);
+        let rpc_port = if config.server { config.ports.server } else { None };
         let rpc = binder.bind_all(&[config.bind_addr], rpc_port, |at| {
             bind_tcp_and_return_port(at, RPC_PURPOSE)
         })?;
@@ -110,7 +110,7 @@ impl ClusterSockets {
         };
         let lan =
             bind_pool(config.bind_addr, config.ports.serf_lan, LAN_PURPOSE, &mut rebinder.lan)?;
-        let wan_port = config.ports.serf_wan.filter(|_| config.server);
+        let wan_port = if config.server { config.ports.serf_wan } else { None };
         // Failing to bind the WAN gossip port is not fatal. A second server on the same host can
         // then still run, but cannot reach other datacenters.
         let (wan, wan_error) =

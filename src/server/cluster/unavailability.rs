@@ -54,10 +54,10 @@ impl Unavailability {
             return Some(awaiting);
         }
         let remote = remote?;
-        let join_error = pool.join_error().filter(|_| !pool.has_other_servers());
-        join_error
-            .map(Self::JoinFailed)
-            .or_else(|| remote.route.outage_reason().map(Self::RpcFailed))
+        match pool.join_error() {
+            Some(error) if !pool.has_other_servers() => Some(Self::JoinFailed(error)),
+            _ => remote.route.outage_reason().map(Self::RpcFailed),
+        }
     }
 
     /// Describes the reason without names or addresses, so that any caller may read it.

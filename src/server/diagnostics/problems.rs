@@ -115,14 +115,16 @@ impl ProblemExchange {
                 self.diagnose_cluster_state().into_iter().zip(&mut were_found)
             {
                 let is_lasting = std::mem::replace(was_found, problem.is_some());
-                self.own.set(source, problem.filter(|_| is_lasting));
+                self.own.set(source, if is_lasting { problem } else { None });
             }
             // Such a leader reports the blocked port too, but its report cannot arrive here.
             let leader = find_leader_outside_gossip(&*self.proposer, &self.members.members())
                 .map(|leader| (leader.name.clone(), leader.gossip_address()));
             polls_without_leader = if leader.is_some() { polls_without_leader + 1 } else { 0 };
             let mut unreachable = self.members.unreachable_members();
-            unreachable.extend(leader.filter(|_| POLLS_WITHOUT_LEADER_MAX < polls_without_leader));
+            if POLLS_WITHOUT_LEADER_MAX < polls_without_leader {
+                unreachable.extend(leader);
+            }
             if self.has_lost_address() {
                 unreachable.clear();
             }

@@ -97,8 +97,8 @@ impl UpstreamFetcher {
     ) -> FetchOutcome {
         use PendingLookup::{Datacenter, Excerpt, Failover, Recursor, Server};
 
-        let datacenters = self.datacenters.as_ref().filter(|_| may_fetch);
-        let servers = self.servers.as_ref().filter(|_| may_fetch);
+        let datacenters = if may_fetch { self.datacenters.as_ref() } else { None };
+        let servers = if may_fetch { self.servers.as_ref() } else { None };
         let overloaded = UpstreamResult::Failed(UpstreamError::Overloaded);
         match (lookup, servers, datacenters) {
             (Recursor(query), ..) if may_fetch => {
@@ -216,10 +216,12 @@ impl UpstreamSource for FetchedUpstream<'_> {
         // again from here. The originating server tries the next datacenter itself.
         let is_remote_query =
             self.forwarding_datacenter_params().is_some_and(|remote| remote.query.is_some());
-        let context = self.fetcher.datacenters.as_ref().filter(|_| !is_remote_query);
-        context
-            .map(|context| failover.candidate_datacenters(&context.remote_datacenters()))
-            .unwrap_or_default()
+        match &self.fetcher.datacenters {
+            Some(context) if !is_remote_query => {
+                failover.candidate_datacenters(&context.remote_datacenters())
+            }
+            _ => Vec::new(),
+        }
     }
 
     fn forwarding_datacenter_params(&self) -> Option<&RemoteCaller> {

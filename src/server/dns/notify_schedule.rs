@@ -108,8 +108,10 @@ mod tests {
                 visited += 1;
                 Some(serial)
             });
-            for (zone, serial, target) in due.iter().filter(|_| is_confirmed) {
-                schedule.record_confirmed_serial(zone.clone(), target.secondary, *serial);
+            if is_confirmed {
+                for (zone, serial, target) in &due {
+                    schedule.record_confirmed_serial(zone.clone(), target.secondary, *serial);
+                }
             }
             (visited, due.len())
         };

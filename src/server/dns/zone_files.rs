@@ -163,7 +163,10 @@ impl ZoneFiles {
     /// `dns_signing` has no signatures. A gauge cannot be removed, so the full validity is reported
     /// after a reload has disabled signing.
     pub(super) fn remaining_validity(&self, now: Now) -> Option<Duration> {
-        if self.signed.len() < self.signing_count.filter(|_| self.unsigned.is_none())? {
+        if self.unsigned.is_some() {
+            return None;
+        }
+        if self.signed.len() < self.signing_count? {
             return Some(Duration::ZERO);
         }
         let remaining = self.signed.values().map(|zone| zone.remaining_validity(now));
@@ -192,11 +195,10 @@ impl ZoneFiles {
     fn carry_over_unsigned_zones(&mut self, previous: &Self) {
         for (_, zone) in &self.zones {
             let apex = zone.folded_apex();
-            let Some(signed) =
-                previous.signed.get(&apex).filter(|_| !self.signed.contains_key(&apex))
-            else {
+            let Some(signed) = previous.signed.get(&apex) else { continue };
+            if self.signed.contains_key(&apex) {
                 continue;
-            };
+            }
             if previous.zones.iter().any(|(_, old)| Arc::ptr_eq(old, zone)) {
                 self.signed.insert(apex, signed.clone());
             } else if !signed.is_older_than(zone) {

@@ -25,7 +25,9 @@ pub(super) fn needs_zone_file_reimport(responder: &DnsResponder, zone: &str) -> 
 /// Imports the zone file of each dynamic zone in `pending`, and removes the zone from that set.
 /// After a temporary error, the remaining zones stay in `pending` for the next call.
 pub(super) async fn import_zone_files(responder: &DnsResponder, pending: &mut BTreeSet<String>) {
-    while let Some(zone) = pending.last().filter(|_| responder.reader.load().is_ready()) {
+    while let Some(zone) = pending.last()
+        && responder.reader.load().is_ready()
+    {
         match import_zone_file_if_needed(responder, zone).await {
             Ok(true) => {}
             Ok(false) => {
@@ -62,9 +64,10 @@ pub(super) async fn import_zone_file_if_needed(
 ) -> Result<bool, PrimaryError> {
     let file = responder.zones.seed_files.load().get(zone).cloned();
     let stored = responder.reader.load().dynamic_zone(zone).cloned();
-    let Some(file) = file.filter(|_| stored.as_ref().is_none_or(|stored| stored.is_reset)) else {
+    let Some(file) = file else { return Ok(false) };
+    if stored.as_ref().is_some_and(|stored| !stored.is_reset) {
         return Ok(false);
-    };
+    }
     let names = file.name_count();
     let import = spawn_blocking(move || ZoneImport::new(&file))
         .await

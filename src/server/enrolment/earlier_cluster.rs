@@ -148,7 +148,10 @@ impl DuplicateGuard {
         let mut state = lock(&self.state);
         if has_others {
             self.disable(&mut state);
-        } else if let Some(member) = foreign.filter(|_| is_new && *state == GuardState::Watching) {
+        } else if is_new
+            && *state == GuardState::Watching
+            && let Some(member) = foreign
+        {
             if let Err(error) = write_file(&self.data_dir, EVIDENCE_FILE, &member.to_string()) {
                 tracing::error!(%error, "cannot store the address of the earlier cluster");
             }

@@ -39,7 +39,10 @@ pub(crate) async fn enrol_at_first_start(
 ) -> Result<Option<AgentCredentials>, ServerError> {
     let settings = &config.enrolment;
     let is_requested = settings.init || settings.join_token.is_some();
-    let Some(path) = config.data_dir.as_deref().filter(|_| is_requested) else { return Ok(None) };
+    if !is_requested {
+        return Ok(None);
+    }
+    let Some(path) = config.data_dir.as_deref() else { return Ok(None) };
     let network = host.network();
     let dialer = TcpDialer::new(AgentTls::default(), config.bind_addr, network);
     if settings.is_enrolled {

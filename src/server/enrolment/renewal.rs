@@ -48,7 +48,10 @@ pub(crate) fn load_certificate(
 ) -> Result<Option<AgentCredentials>, ServerError> {
     let is_issued =
         matches!(config.tls.issuance, Issuance::Enrolled | Issuance::AutoEncryptClient { .. });
-    let Some(data_dir) = config.data_dir.as_deref().filter(|_| is_issued) else { return Ok(None) };
+    if !is_issued {
+        return Ok(None);
+    }
+    let Some(data_dir) = config.data_dir.as_deref() else { return Ok(None) };
     let credentials = load_or_create_key(data_dir)?;
     if let Some(certificate) = &credentials.certificate {
         tls.install_certificate(&credentials.key, certificate)?;
@@ -194,7 +197,8 @@ impl CertificateRenewer {
     fn follow_catalog(&self) {
         let view = self.catalog.reader.load();
         self.tls.set_revoked_keys(view.pki().revoked_keys().copied().collect());
-        if let Some(ca) = view.pki().authority().filter(|_| self.has_current_authority())
+        if let Some(ca) = view.pki().authority()
+            && self.has_current_authority()
             && let Err(error) = self.tls.set_cluster_roots(authority::trusted_roots(ca))
         {
             tracing::error!(%error, "cannot use the cluster CA");
@@ -271,7 +275,9 @@ impl CertificateRenewer {
     /// If it is cut off, it also asks its peers, whose CA may be newer.
     async fn renew(&mut self, is_cut_off: bool) -> Result<(), String> {
         let mut result = Err("no server is known yet".to_owned());
-        if let Some(issuer) = self.issuer.clone().filter(|_| self.has_current_authority()) {
+        if let Some(issuer) = self.issuer.clone()
+            && self.has_current_authority()
+        {
             let grant = issuer.decide(self.build_request()?).await.map_err(|it| it.to_string());
             result = grant.and_then(|grant| self.install(grant.certificate));
             if result.is_ok() && !is_cut_off {

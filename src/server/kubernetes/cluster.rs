@@ -119,7 +119,9 @@ impl<'a> ClusterSync<'a> {
         let (node, name, now) = (self.claim_node().await?, &self.config.node, self.now());
         let plan = block_in_place(|| self.machine.plan(&node, &authorize, now));
         let [definitions, mut others] = plan.into_operations(name);
-        if let Some(check) = node.checks.get(CHECK_ID).filter(|_| self.machine.is_synced()) {
+        if let Some(check) = node.checks.get(CHECK_ID)
+            && self.machine.is_synced()
+        {
             let subject = TxnSubject::Check(name.clone(), check.id.clone());
             others.push(TxnOperation::Deregister { subject, cas: None });
         }
@@ -172,7 +174,10 @@ impl<'a> ClusterSync<'a> {
             return;
         };
         let entry = self.load_node().filter(NodeEntry::is_kubernetes_cluster);
-        let Some(entry) = entry.filter(|_| self.opinion_at <= Instant::now()) else { return };
+        let Some(entry) = entry else { return };
+        if Instant::now() < self.opinion_at {
+            return;
+        }
         let (node, check) = (&self.config.node, entry.checks.get(CHECK_ID));
         let request = OpinionRequest::Kubernetes(node.clone());
         // Another server would hit the same limit.

@@ -72,8 +72,10 @@ impl ServerDuties {
                 uploads.plan_abort_of_stalled_restore(clock::now(), &self.reader.load()),
             ];
             let is_leader = self.raft.leadership().is_some_and(|it| it.is_own);
-            for command in commands.into_iter().flatten().filter(|_| is_leader) {
-                propose_or_warn(&self.raft, command).await;
+            if is_leader {
+                for command in commands.into_iter().flatten() {
+                    propose_or_warn(&self.raft, command).await;
+                }
             }
             sleep(leader::SAMPLE_INTERVAL).await;
         }

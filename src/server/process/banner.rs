@@ -62,7 +62,9 @@ pub(crate) fn print_ready_line(http: &[String], dns: &[SocketAddr], ui: &UiSetti
         format_listener_key_values("http", http),
         format_listener_key_values("dns", dns)
     ));
-    if let Some(origin) = http.iter().find_map(|it| browser_origin(it)).filter(|_| ui.is_enabled) {
+    if ui.is_enabled
+        && let Some(origin) = http.iter().find_map(|it| browser_origin(it))
+    {
         print_and_flush_stdout(&format!("==> web UI: {origin}{}\n", ui.content_path));
     }
     notify::send_ready();

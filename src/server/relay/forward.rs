@@ -75,7 +75,7 @@ impl<D: Dialer> ServerRelayInner<D> {
         let copy = if let RelayBody::Buffered(bytes) = &body { Some(bytes.clone()) } else { None };
         let is_read =
             READ_METHODS.contains(&head.method) && copy.as_ref().is_some_and(Bytes::is_empty);
-        let mut non_blocking_uri = strip_blocking_params(&head.uri).filter(|_| is_read);
+        let mut non_blocking_uri = if is_read { strip_blocking_params(&head.uri) } else { None };
         let mut request = Request::from_parts(head.clone(), ());
         let (started, mut retries, mut leaderless) = (Instant::now(), 0, BTreeSet::new());
         let mut overloaded = BTreeSet::new();
@@ -94,8 +94,9 @@ impl<D: Dialer> ServerRelayInner<D> {
                     self.route.fail_over(server);
                     let may_retry =
                         started.elapsed() < self.hold_timeout && !self.stop.is_cancelled();
-                    let Some(copy) = copy.clone().filter(|_| may_retry) else {
-                        return Ok(response);
+                    let copy = match &copy {
+                        Some(copy) if may_retry => copy.clone(),
+                        _ => return Ok(response),
                     };
                     drop(response);
                     overloaded.insert(server);

@@ -144,8 +144,10 @@ impl Database {
         }
         for round in 0..ROUNDS {
             sleep(Duration::from_millis(rng.u64(500..6_000))).await;
-            let agent = self.hosts.handle(host).filter(|_| !self.quiet.is_cancelled());
-            let Some(agent) = agent else { continue };
+            let Some(agent) = self.hosts.handle(host) else { continue };
+            if self.quiet.is_cancelled() {
+                continue;
+            }
             let choice = rng.u8(..if self.is_reliable { 3 } else { 6 });
             lock(&self.history).has_evidence |= 3 <= choice;
             match choice {

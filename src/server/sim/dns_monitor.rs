@@ -192,8 +192,10 @@ impl DnsMonitor {
             }
         };
         let rounds_cached = &mut lock(&self.state).rounds_cached;
-        for service in (0..COLD_SERVICES).map(rarely_queried_service_name).filter(|_| has_all) {
-            rounds_cached.entry((machine.to_owned(), service)).or_default();
+        if has_all {
+            for service in (0..COLD_SERVICES).map(rarely_queried_service_name) {
+                rounds_cached.entry((machine.to_owned(), service)).or_default();
+            }
         }
         rounds_cached
             .iter_mut()

@@ -52,9 +52,11 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
     } else if 0 < builder.script.agents && 3 <= servers && rng.u8(0..3) == 0 {
         builder.restart_only_an_outdated_server();
     }
-    for step in builder.script.steps.iter_mut().filter(|_| !seed.is_multiple_of(2)) {
-        if let ScriptAction::NodeAction(action @ NodeAction::Move, _) = &mut step.action {
-            *action = NodeAction::Renumber;
+    if !seed.is_multiple_of(2) {
+        for step in &mut builder.script.steps {
+            if let ScriptAction::NodeAction(action @ NodeAction::Move, _) = &mut step.action {
+                *action = NodeAction::Renumber;
+            }
         }
     }
     builder.script

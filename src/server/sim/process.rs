@@ -115,7 +115,10 @@ impl AgentProcess {
 
     /// Returns `None` while the agent is starting, and after it has exited.
     pub(super) fn handle(&self) -> Option<AgentHandle> {
-        let agent = self.agent.get().filter(|_| !self.control.has_ended())?.clone();
+        if self.control.has_ended() {
+            return None;
+        }
+        let agent = self.agent.get()?.clone();
         Some(AgentHandle { agent, control: Arc::clone(&self.control) })
     }
 }

@@ -328,11 +328,13 @@ impl Simulation {
             let client = self.new_client(number, &script.request_kinds);
             clients.spawn(client.run(stop.clone()));
         }
-        for number in (1..=2).filter(|_| script.has_updates) {
-            let (address, claims) = ([192, 0, 2, number].into(), Arc::clone(claims));
-            let updater =
-                UpdateClient { address, hosts: self.hosts(), claims, rng: self.rng.fork() };
-            clients.spawn(updater.run(stop.clone()));
+        if script.has_updates {
+            for number in 1..=2 {
+                let (address, claims) = ([192, 0, 2, number].into(), Arc::clone(claims));
+                let updater =
+                    UpdateClient { address, hosts: self.hosts(), claims, rng: self.rng.fork() };
+                clients.spawn(updater.run(stop.clone()));
+            }
         }
         clients
     }

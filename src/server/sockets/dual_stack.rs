@@ -116,13 +116,11 @@ mod tests {
     fn bind(configured: &str, is_dual_stack: bool, errno: Option<Errno>) -> (String, usize) {
         let configured: Vec<IpAddr> = configured.split(' ').map(|ip| ip.parse().unwrap()).collect();
         let mut binder = DualStackBinder::new(is_dual_stack);
-        let bound = binder.bind_all(&configured, Some(53), |address| {
-            match errno.filter(|_| address.is_ipv6()) {
-                Some(errno) => {
-                    Err(ServerError::Bind { purpose: "DNS", address, source: errno.into() })
-                }
-                None => Ok((address.ip().to_string(), address.port())),
+        let bound = binder.bind_all(&configured, Some(53), |address| match errno {
+            Some(errno) if address.is_ipv6() => {
+                Err(ServerError::Bind { purpose: "DNS", address, source: errno.into() })
             }
+            _ => Ok((address.ip().to_string(), address.port())),
         });
         (bound.map_or_else(|_| "error".to_owned(), |all| all.join(" ")), binder.warnings.len())
     }

@@ -43,7 +43,7 @@ pub(crate) async fn wait_until_ready(
         let mut changed = reader.register_waiter(topics);
         let reports_coordinates = config.server && !config.settings.disable_coordinates;
         let initial_token = config.acl.tokens.initial_management.as_ref();
-        let initial_token = initial_token.filter(|_| config.server && config.acl.enabled);
+        let initial_token = if config.server && config.acl.enabled { initial_token } else { None };
         let initial_token = initial_token.map(|secret| SecretHash::from_secret(secret.as_str()));
         let needs_machine = config.server && config.enrolment.is_enrolled;
         let is_known_to_leader = || {

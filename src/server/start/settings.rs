@@ -235,7 +235,8 @@ pub(crate) fn server_cert_names(config: &Config) -> ServerCertNames {
 
 pub(crate) fn build_api_options(config: &Config, identity: &AgentIdentity) -> ApiOptions {
     let acl = &config.acl;
-    let initial_management = acl.tokens.initial_management.as_ref().filter(|_| config.server);
+    let initial_management =
+        if config.server { acl.tokens.initial_management.as_ref() } else { None };
     ApiOptions {
         node: identity.node.clone(),
         node_id: identity.id.clone(),

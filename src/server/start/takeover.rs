@@ -78,8 +78,9 @@ impl<'a> ConsulTakeover<'a> {
 #[must_use]
 pub fn describe_pending_import(config: &Config) -> Vec<String> {
     let is_pending = config.data_dir.as_deref().is_none_or(lictor_agent::is_first_start);
-    let Some(source) = config.settings.import_dir.as_deref().filter(|_| is_pending) else {
-        return Vec::new();
+    let source = match config.settings.import_dir.as_deref() {
+        Some(source) if is_pending => source,
+        _ => return Vec::new(),
     };
     let mut warnings = Vec::new();
     if let Err(error) = lictor_config::read_consul_dir(source, &mut warnings) {

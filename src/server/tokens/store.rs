@@ -31,7 +31,7 @@ struct AgentTokenStoreInner {
 
 impl AgentTokenStore {
     pub(crate) fn open(config: &Config) -> Self {
-        let dir = config.data_dir.as_ref().filter(|_| config.acl.persists_tokens);
+        let dir = if config.acl.persists_tokens { config.data_dir.as_ref() } else { None };
         let file_path = dir.map(|dir| dir.join(file::FILE_NAME));
         let (mut tokens, mut from_api) = (config.acl.tokens.clone(), AgentTokens::default());
         if let Some(path) = &file_path {
@@ -86,7 +86,7 @@ impl AgentTokenStore {
     pub(crate) fn hash_agent_and_dns_tokens(&self, has_dns_token: bool) -> Vec<SecretHash> {
         let tokens = self.load();
         let default = tokens.default.as_ref();
-        let dns = tokens.dns.as_ref().or(default).filter(|_| has_dns_token);
+        let dns = if has_dns_token { tokens.dns.as_ref().or(default) } else { None };
         let secrets = tokens.agent.as_ref().or(default).into_iter().chain(dns);
         secrets.map(|secret| SecretHash::from_secret(secret.as_str())).collect()
     }
@@ -102,7 +102,8 @@ impl AgentTokenStore {
     ) -> bool {
         let (before, mut is_complete) = (lock(&self.0.configured).clone(), true);
         for (old, new) in [(before.default, &mut after.default), (before.dns, &mut after.dns)] {
-            if let Some(secret) = new.clone().filter(|_| old != *new)
+            if old != *new
+                && let Some(secret) = new.clone()
                 && resolve_token(resolver, &Principal::Token(secret)).await
                     == Err(TokenError::Denied)
             {

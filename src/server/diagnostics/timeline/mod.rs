@@ -62,11 +62,10 @@ impl TimelineRecorder {
         proposer: Arc<dyn Proposer>,
     ) -> Self {
         Self {
-            path: config
-                .data_dir
-                .as_ref()
-                .map(|dir| dir.join(file::FILE_NAME))
-                .filter(|_| config.server),
+            path: match &config.data_dir {
+                Some(dir) if config.server => Some(dir.join(file::FILE_NAME)),
+                _ => None,
+            },
             bytes_max: usize::from(config.settings.history_size_mib_max.max(SIZE_MIB_MIN))
                 .saturating_mul(1 << 20),
             retention: config.settings.history_retention,

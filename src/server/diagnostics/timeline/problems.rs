@@ -103,7 +103,8 @@ impl TimelineRecorder {
     pub(crate) fn remove_settled_names(&self, reports: &mut [AgentReport]) {
         let Some(state) = self.state.get() else { return };
         let is_settled = |problem: &AgentProblem| {
-            let name = problem.service.as_ref().filter(|_| problem.vanished_from.is_some());
+            let name =
+                if problem.vanished_from.is_some() { problem.service.as_ref() } else { None };
             name.and_then(|it| ServiceName::new(it).ok()).is_some_and(|name| {
                 let store = &lock(state).store;
                 self.reader.load().service(name.folded()).is_some()

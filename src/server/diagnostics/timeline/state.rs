@@ -67,7 +67,10 @@ impl RecorderState {
         };
         if let Some(Err(error)) = path.map(|path| read_records(path, visit)) {
             state.read_error = Some(error.to_string());
-        } else if let Some(path) = path.filter(|_| is_damaged && latest == Now(0)) {
+        } else if is_damaged
+            && latest == Now(0)
+            && let Some(path) = path
+        {
             let (mut aside, mut copies) = (path.with_extension("damaged"), 1);
             while aside.exists() {
                 copies += 1;

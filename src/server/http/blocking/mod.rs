@@ -15,7 +15,7 @@ pub(crate) fn strip_blocking_params(uri: &Uri) -> Option<Uri> {
     let (blocking, others): (Vec<_>, Vec<_>) =
         uri.query()?.split('&').partition(|p| is_blocking_param(p));
     let address = format!("{}?{}", uri.path(), others.join("&"));
-    Uri::try_from(address).ok().filter(|_| !blocking.is_empty())
+    if blocking.is_empty() { None } else { Uri::try_from(address).ok() }
 }
 
 fn is_blocking_param(parameter: &str) -> bool {

@@ -107,7 +107,8 @@ pub(super) async fn run_watcher(
         lock(&shared.watches).watchers[position].2 = Some(result);
         // A blocking query hides a lower index by waiting, so read it again without one.
         let should_read = !query.allows_stale_results() && rng.bool();
-        if let Some(other) = shared.hosts.random_agent(&mut rng).filter(|_| should_read)
+        if let Some(other) = shared.hosts.random_agent(&mut rng)
+            && should_read
             && let Ok(Some(read)) =
                 timeout(REQUEST_TIMEOUT, other.send(&query.request(0), &Value::Null)).await
             && matches!(read.status, 200 | 404)

@@ -279,7 +279,8 @@ impl NetworkState {
         match packet {
             Packet::Datagram { from, to, bytes } => {
                 let is_lost = !self.is_delivered(from, to) || self.udp_blocked.contains(&to.ip());
-                if let Some(inbox) = self.inboxes.get_mut(&to).filter(|_| !is_lost)
+                if !is_lost
+                    && let Some(inbox) = self.inboxes.get_mut(&to)
                     && inbox.datagrams.len() < DATAGRAMS_MAX
                 {
                     inbox.datagrams.push_back((bytes, from));

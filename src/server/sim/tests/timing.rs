@@ -15,7 +15,9 @@ async fn assert_steady_writes(servers: &SimServers) {
     let term = servers.raft_node(1).cluster_status().term;
     let end = Instant::now() + Duration::from_secs(60);
     let mut numbers = (1..=3).cycle();
-    while let Some(number) = numbers.next().filter(|_| Instant::now() < end) {
+    while let Some(number) = numbers.next()
+        && Instant::now() < end
+    {
         servers.set_key(number, &format!("k{number}")).await.unwrap();
     }
     assert_eq!(servers.raft_node(1).cluster_status().term, term);

@@ -13,12 +13,10 @@ fn drain(monitor: &mut LogSubscription) -> Vec<String> {
     while let Ok(line) = monitor.lines.try_recv() {
         let line = String::from_utf8(line.to_vec()).unwrap();
         let line = line.strip_suffix('\n').unwrap();
-        lines.push(
-            line.split_once(' ')
-                .filter(|_| !line.starts_with('{'))
-                .map_or(line, |l| l.1)
-                .to_owned(),
-        );
+        lines.push(match line.split_once(' ') {
+            Some((_, rest)) if !line.starts_with('{') => rest.to_owned(),
+            _ => line.to_owned(),
+        });
     }
     lines
 }
