@@ -33,7 +33,10 @@ pub(crate) struct AgentEndpoint {
 impl AgentEndpoint {
     /// Returns the host without port or IPv6 brackets, or `None` for a UNIX socket.
     pub(super) fn host(&self) -> Option<&str> {
-        let (_, rest) = self.display_address.split_once("://").filter(|_| self.socket.is_none())?;
+        if self.socket.is_some() {
+            return None;
+        }
+        let (_, rest) = self.display_address.split_once("://")?;
         let authority = rest.split('/').next()?;
         if let Some(ipv6) = authority.strip_prefix('[') {
             return ipv6.split(']').next();
@@ -105,8 +108,10 @@ pub(super) fn resolve_endpoint(
         return Err(CliError::with_hint(text, ADDRESS_FORMS_HINT));
     }
     let name = pick(&flags.tls_server_name, "CONSUL_TLS_SERVER_NAME");
-    let server_name_override =
-        name.filter(|_| scheme == "https").map(|name| (name, with_default_port(host, "443")));
+    let server_name_override = match name {
+        Some(name) if scheme == "https" => Some((name, with_default_port(host, "443"))),
+        _ => None,
+    };
     let mut base_url = match &server_name_override {
         Some((name, host)) => {
             let port = host.rsplit_once(':').map_or("443", |(_, port)| port);

@@ -104,7 +104,7 @@ pub(super) fn allocate_addresses(size: ClusterSize) -> io::Result<Vec<ListenAddr
     let allocated = sockets.iter().zip(agents);
     let allocated = allocated.map(|(sockets, (name, is_client, datacenter))| {
         let agent = sockets.listen_addresses()?;
-        let wan = agent.wan.filter(|_| 1 < datacenters && !is_client);
+        let wan = if 1 < datacenters && !is_client { agent.wan } else { None };
         Ok(ListenAddresses { name, is_client, datacenter, wan, ..agent })
     });
     allocated.collect()

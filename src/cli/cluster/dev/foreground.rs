@@ -254,7 +254,7 @@ impl ClusterReporter<'_> {
             }
             None => {
                 let has_ended = |server: &&ServerReport| matches!(server.role, AgentRole::Ended(_));
-                if let Some(server) = report.iter().find(has_ended).filter(|_| !was_controlled) {
+                if !was_controlled && let Some(server) = report.iter().find(has_ended) {
                     return Err(format::startup_error(server));
                 }
                 if !servers::is_cluster_ready(&report) && !was_controlled {

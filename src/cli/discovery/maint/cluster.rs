@@ -85,7 +85,7 @@ pub(super) fn print_remaining(
 ) {
     for report in fetch_related(client, flags).iter().filter(|it| is_selected(it)).take(NOTES_MAX) {
         let (kind, command) = (kind_name(report.kind), &report.command);
-        let node = report.node.as_ref().filter(|_| report.kind == MaintenanceKind::Agent);
+        let node = if report.kind == MaintenanceKind::Agent { report.node.as_ref() } else { None };
         let place = node.map(|node| format!(" on node {node:?}")).unwrap_or_default();
         output.print_diagnostic(&if report.kind == MaintenanceKind::Failover {
             format!("note: a failover hold remains in effect; once the old primary may return, run `{command}`")

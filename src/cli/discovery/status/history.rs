@@ -52,7 +52,7 @@ fn render_history(history: &AgentHistory, all: bool) -> String {
     let row = |line: &HistoryLine| {
         let (first, last) = (format_minute(&line.first), format_minute(&line.last));
         let end = if first.get(..5) == last.get(..5) { last.get(6..) } else { Some(&*last) };
-        let end = end.filter(|_| first != last).map(|end| format!(" to {end}"));
+        let end = if first == last { None } else { end.map(|end| format!(" to {end}")) };
         vec![first + &end.unwrap_or_default(), line.text.clone()]
     };
     let mut rows: Vec<_> = lines.iter().map(|(_, line)| row(line)).collect();

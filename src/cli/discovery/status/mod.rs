@@ -151,7 +151,7 @@ fn print_cluster(
             if flags.check {
                 output.print_line(&result.summary_line())?;
             }
-            let report = (summary, details.filter(|_| flags.all));
+            let report = (summary, if flags.all { details } else { None });
             output.render_and_print_colored(&report, |(summary, details), palette| {
                 render::render_report(summary, details.as_ref(), terminal::width(), palette)
             })?;
@@ -230,7 +230,8 @@ fn print_service(
         output.print_line(&result.summary_line())?;
     }
     output.render_and_print_colored(service, |service, palette| {
-        let table = render_instances(service, terminal::width().filter(|_| !flags.all), palette);
+        let width = if flags.all { None } else { terminal::width() };
+        let table = render_instances(service, width, palette);
         if flags.check {
             table
         } else {

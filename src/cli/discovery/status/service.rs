@@ -75,7 +75,8 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
     let excluded = format!("no: {state}");
     let status = check.map_or(HealthSeverity::Passing, |check| check.status);
     let is_node_check = check.is_some_and(|check| check.service_id.is_empty());
-    let caveat = instance.caveat.as_ref().filter(|_| status != HealthSeverity::Maintenance);
+    let caveat =
+        if status == HealthSeverity::Maintenance { None } else { instance.caveat.as_ref() };
     let in_dns = match (instance.in_dns, status) {
         (true, HealthSeverity::Critical) => "yes: fails open",
         (true, _) if instance.standby => "standby: SRV only",

@@ -155,7 +155,7 @@ fn render_events(report: &TimelineReport, all: bool, has_counts: bool) -> Vec<St
 fn summarize(availability: &Availability, span: Duration) -> String {
     let Availability { service, down_seconds, unknown_seconds, periods, .. } = availability;
     let first = periods.first().filter(|it| it.state == AvailabilityState::Unknown);
-    let early = first.filter(|_| 1 < periods.len()).map_or(0.0, |it| it.seconds);
+    let early = if 1 < periods.len() { first.map_or(0.0, |it| it.seconds) } else { 0.0 };
     let (gaps, span) = (unknown_seconds - early, span.as_secs_f64());
     let [down, recorded, span] = [*down_seconds, span - early, span].map(format_seconds);
     let known = periods.last().filter(|it| it.state != AvailabilityState::Unknown);

@@ -297,7 +297,8 @@ impl<'a> ResolutionTrace<'a> {
         let kind = lookup::identify_resolver_software(server);
         let name = kind.map_or("resolver", ResolverKind::program_name);
         let is_working = self.matches_agent_answer(found);
-        if let Some(kind) = kind.filter(|_| is_local_address(server))
+        if let Some(kind) = kind
+            && is_local_address(server)
             && let Ok(config) = read_libc_config_file(kind.config_path())
             && let Some(port) = kind.find_stale_port(&config, self.agent)
         {
@@ -326,8 +327,9 @@ impl<'a> ResolutionTrace<'a> {
         // If the agent listens only on loopback, a resolver on another machine cannot forward
         // queries to it.
         let can_forward = !self.agent.address.ip().is_loopback() || is_local_address(server);
-        let Some(kind) = kind.filter(|_| can_forward) else {
-            return ResolutionHop::broken(name, text, GENERIC_REMEDY.to_owned());
+        let kind = match kind {
+            Some(kind) if can_forward => kind,
+            _ => return ResolutionHop::broken(name, text, GENERIC_REMEDY.to_owned()),
         };
         if self.matches_agent_answer(&lookup::query_without_dnssec_validation(server, &self.name)) {
             return ResolutionHop::broken(

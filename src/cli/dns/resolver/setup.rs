@@ -107,7 +107,7 @@ impl ResolverKind {
             .flat_map(|line| line.split(&prefix).skip(1))
             .filter_map(|rest| rest.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok())
             .collect();
-        ports.first().copied().filter(|_| !ports.contains(&port))
+        if ports.contains(&port) { None } else { ports.first().copied() }
     }
 
     /// Returns `forwarding_config_lines` with installation instructions as comments, so the whole

@@ -220,10 +220,10 @@ fn collect_comparable_records(
                 // other target by name.
                 let target = normalize_name(&srv.target);
                 let is_catalog_name = target.contains(".node.") || target.contains(".addr.");
-                let address = addresses
-                    .get(&srv.target)
-                    .filter(|_| is_catalog_name)
-                    .map_or(target, IpAddr::to_string);
+                let address = match addresses.get(&srv.target) {
+                    Some(ip) if is_catalog_name => ip.to_string(),
+                    _ => target,
+                };
                 let endpoint = format!("{address}:{}", srv.port);
                 let instance = instances.get(&format!("{} {endpoint}", question.service));
                 let label =

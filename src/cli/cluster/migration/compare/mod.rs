@@ -120,7 +120,9 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         Ok::<_, CliError>(ComparisonReport::new(&before, &after, &questions))
     };
     let mut report = compare(None)?;
-    if let Some(name) = flags.service.as_ref().filter(|_| report.has_no_questions()) {
+    if let Some(name) = &flags.service
+        && report.has_no_questions()
+    {
         return Err(CliError::Message(format!("neither cluster has a service `{name}`")));
     }
     if !report.differing_questions().is_empty() {

@@ -65,8 +65,8 @@ impl ComparisonReport {
             let (missing, extra) = (before.difference(after), after.difference(before));
             let facts = || missing.iter().chain(&extra).map(|(_, fact)| fact);
             let Some(first) = facts().next() else { continue };
-            let fact_exemption =
-                first.exemption.filter(|_| facts().all(|fact| fact.exemption.is_some()));
+            let are_all_exempt = facts().all(|fact| fact.exemption.is_some());
+            let fact_exemption = if are_all_exempt { first.exemption } else { None };
             let exemption = before.exemption.or(after.exemption).or(fact_exemption);
             let is_awaited =
                 facts().any(|fact| fact.node.as_ref().is_some_and(|it| awaited.contains(it)));

@@ -41,8 +41,9 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let open = if flags.follow { AgentClient::new } else { AgentClient::new_without_timeout };
     let new = open(&flags.client, output)?;
     ensure_target_is_lictor(&new)?;
-    let Some(from) = flags.from.as_ref().filter(|_| !flags.remove) else {
-        return new.block_on(follow::remove_imported_nodes(&new, output));
+    let from = match &flags.from {
+        Some(from) if !flags.remove => from,
+        _ => return new.block_on(follow::remove_imported_nodes(&new, output)),
     };
     let old = old_cluster_flags(&flags.client, from, flags.from_token_file.as_ref());
     ensure_distinct_clusters(&open(&old, output)?, &new)?;

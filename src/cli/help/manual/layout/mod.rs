@@ -74,7 +74,8 @@ fn indent_code(line: &str) -> String {
 fn parse_heading(line: &str) -> Option<(usize, &str)> {
     let title = line.trim_start_matches('#');
     let level = line.len().saturating_sub(title.len());
-    title.strip_prefix(' ').filter(|_| 0 < level).map(|title| (level, title))
+    let title = title.strip_prefix(' ')?;
+    (0 < level).then_some((level, title))
 }
 
 /// Splits a table row into cells. `\|` is a literal pipe inside a cell.
