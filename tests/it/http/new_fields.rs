@@ -9,17 +9,20 @@ pub(super) enum NewFields {
 }
 
 /// Ignores each field of `actual` whose name, and whose members' names, are not in `expected`.
-/// Elements of lists, metadata and lowercase keys are the user's data, and not fields.
+/// Elements of lists, metadata and lowercase keys are the user's data, and not fields. Only the
+/// explanation of a DNS answer has lowercase fields, and it contains no map.
 pub(super) fn matches_with_new_fields(expected: &[&str], actual: &[&str]) -> bool {
     let expected: Vec<_> = expected.iter().map(|line| line.trim_end_matches(',')).collect();
     let is_known =
         |line: &&str| key(line).is_some() && expected.iter().any(|it| key(it) == key(line));
+    let is_explanation = expected.iter().any(|line| line.trim() == r#""question": {"#);
     let (mut retained, mut rest) = (Vec::new(), actual);
     while let Some(line) = rest.first() {
         let members = rest[1..].iter().take_while(|it| indent(line) < indent(it)).count();
         let value = &rest[..if members == 0 { 1 } else { rest.len().min(members + 2) }];
         let name = key(line).unwrap_or_default().trim_start_matches([' ', '"']);
-        let is_new = name.starts_with(char::is_uppercase) && !value.iter().any(is_known);
+        let is_field = name.starts_with(|it: char| is_explanation || it.is_uppercase());
+        let is_new = is_field && !value.iter().any(is_known);
         let count = if is_new || name.ends_with("Meta") { value.len() } else { 1 };
         retained
             .extend(rest[..count].iter().filter(|_| !is_new).map(|it| it.trim_end_matches(',')));
