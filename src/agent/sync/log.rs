@@ -98,6 +98,10 @@ pub(crate) fn acl_denial_hint(principal: &Principal, command: &Command) -> &'sta
         it.service.is_some() || it.checks.iter().any(|check| check.service_id.is_some())
     };
     match (principal, command) {
+        (_, Command::Deregister(_)) => {
+            "ACLs keep a removed service or check in the catalog: set `acl.tokens.agent` to a token with \
+             `node:write` for this node"
+        }
         (Principal::Token(_), _) => {
             "ACLs keep this out of the catalog: its token does not exist, or lacks `service:write` for \
              it. A node check, and the IDs `consul` and `serfHealth`, need `node:write`"

@@ -95,8 +95,15 @@ impl PrincipalSelector<'_> {
         own.into_iter().flatten().chain(unverified).chain([last]).collect()
     }
 
-    /// Returns the service that a registration concerns, and its first check.
+    /// Returns the service that a command concerns, and the first check that it registers.
     fn find_definitions(&self, command: &Command) -> (Option<&LocalService>, Option<&LocalCheck>) {
+        if let Command::Deregister(Deregistration { node, target }) = command
+            && let DeregistrationTarget::Check(id) = target
+        {
+            let entry = self.view.node(node.folded());
+            let service = entry.and_then(|it| it.checks.get(id)?.service.as_ref());
+            return (service.and_then(|it| self.local.services.get(&it.id)), None);
+        }
         let Command::Register(registration) = command else { return (None, None) };
         let check = registration.checks.first();
         let service = registration.service.as_ref().map(|it| &it.id);

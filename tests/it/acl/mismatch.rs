@@ -79,6 +79,20 @@ fn unverified_token_does_not_block_the_sync_once_acls_are_enabled() {
 }
 
 #[test]
+fn stale_check_is_removed_with_the_unverified_token_of_its_service() {
+    let server = start_server("deny");
+    let client = start_client(&server, "c1", "");
+    client.http_ok("PUT", "/v1/agent/service/register?token=root", r#"{"Name": "web"}"#);
+    wait_for_services(&server, &["consul", "web"]);
+    let check = json!({"Name": "stale", "ServiceID": "web", "Status": "critical"});
+    let stale = json!({"Node": "c1", "SkipNodeUpdate": true, "Check": check});
+    server.http_ok("PUT", "/v1/catalog/register?token=root", &stale.to_string());
+    wait_until("the agent has removed the check", || {
+        !server.http_ok("GET", "/v1/health/node/c1?token=root", "").contains("stale")
+    });
+}
+
+#[test]
 fn cached_reads_follow_a_reload_of_the_default_token() {
     let (server, dir) = (start_server("deny"), tempfile::tempdir().unwrap());
     let client =
