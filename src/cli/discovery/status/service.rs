@@ -20,9 +20,14 @@ pub(super) fn unknown_service_error<'a>(
     name: &str,
     names: impl Iterator<Item = &'a str>,
 ) -> CliError {
-    let suggestion = suggest_similar_name(&name.to_lowercase(), names);
-    let suggestion = suggestion.map(|similar| format!("; did you mean {similar:?}?"));
-    CliError::Message(format!("Unknown service {name:?}{}", suggestion.unwrap_or_default()))
+    let text = format!("Unknown service {name:?}");
+    match suggest_similar_name(&name.to_lowercase(), names) {
+        Some(similar) => CliError::Message(format!("{text}; did you mean {similar:?}?")),
+        None => CliError::with_hint(
+            text,
+            "if a new file defines it, run `lictor reload` on that machine",
+        ),
+    }
 }
 
 /// Returns a line such as `web degraded: 1 of 2 instances in DNS`.

@@ -347,7 +347,18 @@ impl<'a> ResolutionTrace<'a> {
                 remedy,
             );
         }
-        ResolutionHop::broken(name, text, kind.setup_instructions(self.agent))
+        let mut remedy = kind.setup_instructions(self.agent);
+        let (path, lines) = (kind.config_path(), kind.forwarding_config_lines(self.agent));
+        if is_local_address(server)
+            && read_libc_config_file(path).is_ok_and(|it| it.contains(&lines))
+        {
+            remedy = format!(
+                "# {path} already forwards the domain.\n\
+                 # Check that the main configuration includes that file, and does not override it.\n{}",
+                kind.restart_hint()
+            );
+        }
+        ResolutionHop::broken(name, text, remedy)
     }
 
     /// Returns whether a resolver that reaches the agent fails because of the number of records.
@@ -378,7 +389,7 @@ impl<'a> ResolutionTrace<'a> {
             }
             AddressLookupResult::Empty(ResponseCode::Refused) => REFUSED_REMEDY.to_owned(),
             AddressLookupResult::Empty(_) => format!(
-                "# `lictor dig -explain {}` says why.\n\
+                "# `lictor dig -explain {}` says why. A new service file needs `lictor reload`.\n\
                  # With ACLs, the token in `acl.tokens.dns` has to read the service and its nodes.",
                 quote_for_shell(&self.name)
             ),

@@ -178,7 +178,8 @@ stub-zone:
                 "# Write into /etc/dnssec-trust-anchors.d/lictor.negative:\n{domain}\n{restart}"
             ),
             Self::Bind => format!(
-                "# Add to `options` in /etc/bind/named.conf.options: validate-except {{ \"{domain}\"; }};\n{restart}"
+                "# Add to `options` in /etc/bind/named.conf.options: validate-except {{ \"{domain}\"; }};\n\
+                 # An option may appear only once, so list all domains in one `validate-except`.\n{restart}"
             ),
             Self::Dnsmasq | Self::Unbound | Self::Direct => self.setup_instructions(agent),
         }
