@@ -66,7 +66,8 @@ class Deploys(Place):
         self.assertEqual(server.run("reload").splitlines(), [
             "Configuration reload triggered", *manual("operations", "A reload would").splitlines()[:-1],
             "Applied 3 of 4; the rest needs a restart."])
-        self.write("conf/a.hcl", files + 'acl { tokens { agent = "hunter2" } } node_meta { api_key = "hunter2" }')
+        secrets = 'acl { tokens { agent = "hunter2" } } node_meta { api_key = "hunter2" }'
+        os.chmod(self.write("conf/a.hcl", files + secrets), 0o600)
         self.assertEqual(server.run("reload", "-dry-run").splitlines()[:-1], [
             "- service api",
             "~ setting acl.tokens.agent: differs",
