@@ -8,6 +8,7 @@
 //! | a further probe fails in succession | halves | slow down after the sixth |
 //! | a late ack follows three failures, which shows congestion | drops to the minimum | slow down |
 //! | a late ack follows a slow success and a failure | halves; a quarter of the maximum shows congestion | unchanged |
+//! | a probe fails after eight delayed successes, which shows congestion | halves, and grows slowly while the delay lasts | slow down at a quarter of the maximum |
 //! | a probe succeeds in time | doubles, or grows by a quarter after congestion | return to normal |
 //!
 //! Regular probes and all replies are always sent, if necessary without their piggybacked updates.
@@ -29,6 +30,9 @@ pub(super) struct TrafficBudget {
     failed_probes: u32,
     /// The round-trip time of the latest probe that succeeded.
     latest_rtt: Duration,
+    shortest_rtt: Duration,
+    /// The number of successive successes that took much longer than `shortest_rtt`.
+    delayed_successes: u32,
     /// Whether members have answered late, and the rate has not recovered since.
     is_congested: bool,
 }
@@ -53,6 +57,8 @@ impl TrafficBudget {
             probe_sent_at: None,
             failed_probes: 0,
             latest_rtt: Duration::ZERO,
+            shortest_rtt: Duration::MAX,
+            delayed_successes: 0,
             is_congested: false,
         }
     }
@@ -74,15 +80,18 @@ impl TrafficBudget {
     pub(super) fn probe_slowdown(&self) -> u32 {
         let failures_min =
             if self.is_congested { CONGESTION_FAILURES_MIN } else { SLOWDOWN_FAILURES_MIN };
-        if failures_min <= self.failed_probes { SLOWDOWN } else { 1 }
+        let is_queue_full =
+            self.has_standing_queue() && self.rate <= GOSSIP_BYTES_PER_SECOND_MAX / 4;
+        if is_queue_full || failures_min <= self.failed_probes { SLOWDOWN } else { 1 }
     }
 
     pub(super) fn record_probe(&mut self, now: Now) {
         if self.probe_sent_at.replace(now).is_some() {
             self.failed_probes = self.failed_probes.saturating_add(1);
-            if 1 < self.failed_probes {
+            if 1 < self.failed_probes || self.has_standing_queue() {
                 self.set_rate(self.rate / 2, now);
             }
+            self.is_congested |= self.has_standing_queue();
         }
     }
 
@@ -92,7 +101,16 @@ impl TrafficBudget {
             |sent: &mut Now| is_for_latest_probe && now.since(*sent) <= self.probe_period;
         if let Some(sent) = self.probe_sent_at.take_if(is_timely) {
             (self.failed_probes, self.latest_rtt) = (0, now.since(sent));
-            self.set_rate(self.rate + self.rate / if self.is_congested { 4 } else { 1 }, now);
+            self.shortest_rtt = self.shortest_rtt.min(self.latest_rtt);
+            let is_delayed = self.shortest_rtt + self.probe_period / 4 < self.latest_rtt;
+            self.delayed_successes =
+                if is_delayed { self.delayed_successes.saturating_add(1) } else { 0 };
+            let divisor = match (self.is_congested, self.has_standing_queue()) {
+                (true, true) => 64,
+                (true, false) => 4,
+                (false, _) => 1,
+            };
+            self.set_rate(self.rate + self.rate / divisor, now);
             self.is_congested &= self.rate < GOSSIP_BYTES_PER_SECOND_MAX;
             return true;
         }
@@ -114,6 +132,11 @@ impl TrafficBudget {
             (self.probe_sent_at, self.failed_probes) = (None, 0);
             self.set_rate(GOSSIP_BYTES_PER_SECOND_MAX, now);
         }
+    }
+
+    /// A full queue that is shorter than half of the probe period delays every ack, but makes none late.
+    fn has_standing_queue(&self) -> bool {
+        DELAYED_SUCCESSES_MIN <= self.delayed_successes
     }
 
     fn set_rate(&mut self, rate: u64, now: Now) {
@@ -149,6 +172,9 @@ const CONGESTION_FAILURES_MIN: u32 = 3;
 /// So many failures in succession are rare even if half of the members have died.
 const SLOWDOWN_FAILURES_MIN: u32 = 6;
 
+/// So many in succession are rare even if half of the members are distant.
+const DELAYED_SUCCESSES_MIN: u32 = 8;
+
 const SLOWDOWN: u32 = 4;
 
 #[cfg(test)]
@@ -162,6 +188,10 @@ mod tests {
         for (probes, rate, slowdown) in [
             ("+-+L+LL+", 48_000, 1),
             ("ss-ss", 48_000, 1),
+            ("ssssssss-s", 48_000, 1),
+            ("+ssssssss-s", 24_375, 1),
+            ("+ssssssss-++++", 48_000, 1),
+            ("+ssssssss-s-s-s", 6_284, 4),
             ("sLLLs", 3_750, 1),
             ("----", 12_000, 1),
             ("-------", 3_000, 4),

@@ -100,7 +100,7 @@ mod scripts {
         dns_during_elections dns_without_servers empty_majority ended_consensus expired_certificates
         failing_disk hand_over hung_follower hung_leader isolated_leader isolated_servers lost_zone
         merged_pool moved_agent moved_alone moved_and_restarted moved_apart moved_instance
-        moved_together narrow_link narrow_link_with_short_queue
+        moved_together narrow_link narrow_link_with_short_queue narrow_link_without_late_acks
         new_addresses outdated_server
         paused_while_loading primary_agent_restarts
         primary_cut_off primary_gets_a_check_while_starting primary_on_a_server primary_starts_late
