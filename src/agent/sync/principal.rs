@@ -18,6 +18,7 @@
 
 use std::sync::Arc;
 
+use lictor_base::model::check::Check;
 use lictor_base::model::definition::Probe;
 use lictor_base::model::principal::Principal;
 use lictor_state::acl::TokenResolver;
@@ -44,7 +45,7 @@ enum TokenUse {
 }
 
 impl PrincipalSelector<'_> {
-    pub(super) async fn select(&self, command: &Command) -> Principal {
+    async fn select(&self, command: &Command) -> Principal {
         let is_node = matches!(command, Command::Register(it) if it.node_info.is_some());
         if is_node || !self.tokens.is_acl_enabled() {
             return Principal::Agent;
@@ -97,21 +98,30 @@ impl PrincipalSelector<'_> {
 
     /// Returns the service that a command concerns, and the first check that it registers.
     fn find_definitions(&self, command: &Command) -> (Option<&LocalService>, Option<&LocalCheck>) {
-        if let Command::Deregister(Deregistration { node, target }) = command
-            && let DeregistrationTarget::Check(id) = target
-        {
-            let entry = self.view.node(node.folded());
-            let service = entry.and_then(|it| it.checks.get(id)?.service.as_ref());
-            return (service.and_then(|it| self.local.services.get(&it.id)), None);
-        }
-        let Command::Register(registration) = command else { return (None, None) };
-        let check = registration.checks.first();
-        let service = registration.service.as_ref().map(|it| &it.id);
-        let service = service.or_else(|| check?.service_id.as_ref());
+        let (service, check) = match command {
+            Command::Register(registration) => {
+                let check = registration.checks.first();
+                let service = registration.service.as_ref().map(|it| &it.id);
+                (service.or_else(|| check?.service_id.as_ref()), check)
+            }
+            Command::Failover(FailoverUpdate { action: FailoverAction::AwaitStartup(_, id) }) => {
+                (Some(id), None)
+            }
+            _ => {
+                let service = self.find_removed_check(command).and_then(|it| it.service.as_ref());
+                (service.map(|it| &it.id), None)
+            }
+        };
         (
             service.and_then(|id| self.local.services.get(id)),
             check.and_then(|it| self.local.checks.get(&it.id)).map(|it| &**it),
         )
+    }
+
+    fn find_removed_check(&self, command: &Command) -> Option<&Check> {
+        let Command::Deregister(Deregistration { node, target }) = command else { return None };
+        let DeregistrationTarget::Check(id) = target else { return None };
+        Some(self.view.node(node.folded())?.checks.get(id)?)
     }
 
     /// Returns the removals that must precede `command`, because the catalog still has one of its
@@ -157,43 +167,36 @@ impl PrincipalSelector<'_> {
     fn definition_token(&self, command: &Command) -> Option<(Principal, TokenUse)> {
         let to_principal =
             |secret: &str| (!secret.is_empty()).then(|| Principal::from_secret(Some(secret)));
-        let service_token = |id| to_principal(&self.local.services.get(id)?.definition.token);
-        let maintenance_token = |id| {
+        let (service, check) = self.find_definitions(command);
+        let service_token = service.and_then(|it| to_principal(&it.definition.token));
+        let maintenance_token = || {
+            let id = &service?.definition.id;
             let checks = self.local.checks.values().map(|check| &check.definition);
             let mut checks = checks.filter(|it| it.service_id.as_ref() == Some(id));
-            let token = service_token(id).or_else(|| checks.find_map(|it| to_principal(&it.token)));
+            let token =
+                service_token.clone().or_else(|| checks.find_map(|it| to_principal(&it.token)));
             Some((token?, TokenUse::Preferred))
         };
         let registration = match command {
             Command::Register(registration) => registration,
-            Command::Deregister(Deregistration {
-                node,
-                target: DeregistrationTarget::Check(id),
-            }) => {
-                let check = self.view.node(node.folded())?.checks.get(id);
-                let service = check.filter(|check| check.is_maintenance())?.service.as_ref()?;
-                return maintenance_token(&service.id);
-            }
-            Command::Failover(FailoverUpdate { action: FailoverAction::AwaitStartup(_, id) }) => {
-                return maintenance_token(id);
-            }
+            Command::Failover(_) => return maintenance_token(),
+            _ if self.find_removed_check(command)?.is_maintenance() => return maintenance_token(),
             _ => return None,
         };
-        let check = registration.checks.first().and_then(|check| self.local.checks.get(&check.id));
-        let check = check.map(|check| &check.definition);
-        let check_token = || to_principal(&check?.token);
-        if let Some(token) = registration.service.as_ref().and_then(|it| service_token(&it.id)) {
+        if registration.service.is_some()
+            && let Some(token) = service_token
+        {
             return Some((token, TokenUse::Required));
         }
-        let Some(check) = check else {
+        let Some(check) = check.map(|check| &check.definition) else {
             // Only the check of an ending maintenance has no local definition.
-            return maintenance_token(registration.checks.first()?.service_id.as_ref()?);
+            return registration.checks.first().and_then(|_| maintenance_token());
         };
+        let (check_token, probe) = (|| to_principal(&check.token), &check.probe);
         if registration.service.is_some() {
             return Some((check_token()?, TokenUse::Preferred));
         }
-        let (service, probe) = (check.service_id.as_ref(), &check.probe);
-        let (token, is_optional) = match service.and_then(service_token) {
+        let (token, is_optional) = match service_token {
             Some(token) => (token, *probe == Probe::Maintenance),
             None if self.check_request_token(command).is_some() => return None,
             // The token of an alias check may be meant only for reading its target.

@@ -19,7 +19,7 @@ use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::command::{Deregistration, FailoverAction};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
-use lictor_state::catalog::{Command, CommandLevel};
+use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::{ProposeError, Proposer};
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -281,9 +281,10 @@ impl CatalogSyncer {
         }
         for id in primaries {
             let request = FailoverAction::AwaitStartup(self.options.node.clone(), id).into();
-            let principal = self.principal_selector().select(&request).await;
+            let principals = self.principal_selector().list_candidates(&request).await;
+            let result = self.propose_until_allowed(Author::default(), &principals, request).await;
             // A refusal, as for an instance that is not registered yet, must not delay the sync.
-            if self.proposer.propose(&principal, request).await.is_err_and(|it| is_transient(&it)) {
+            if result.is_err_and(|it| is_transient(&it)) {
                 return SyncOutcome::NoLeader;
             }
         }
@@ -461,14 +462,7 @@ impl CatalogSyncer {
         let local = self.local.load_full();
         let planned_from = self.baseline.as_ref().map_or(&*local, |it| &it.local);
         let author = planned_from.find_author(&command, self.clock.now());
-        let mut result = Err(ProposeError::Denied);
-        let copies = std::iter::repeat_n((author, command), principals.len());
-        for (principal, (author, command)) in principals.iter().zip(copies) {
-            if matches!(result, Err(ProposeError::Denied | ProposeError::Unauthorized(_))) {
-                result = self.field_mask.propose(author, principal, command).await;
-            }
-        }
-        match result {
+        match self.propose_until_allowed(author, &principals, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => SyncOutcome::InSync,
                 // Not expected: only CAS and lock commands return `false`, and sync proposes
@@ -503,6 +497,23 @@ impl CatalogSyncer {
             }
         }
         is_removed
+    }
+
+    /// Proposes `command` with each principal in turn, until one is not denied.
+    async fn propose_until_allowed(
+        &self,
+        author: Author,
+        principals: &[Principal],
+        command: Command,
+    ) -> Result<Reply, ProposeError> {
+        let (last, others) = principals.split_last().ok_or(ProposeError::Denied)?;
+        for principal in others {
+            match self.field_mask.propose(author.clone(), principal, command.clone()).await {
+                Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => {}
+                result => return result,
+            }
+        }
+        self.field_mask.propose(author, last, command).await
     }
 
     fn principal_selector(&self) -> PrincipalSelector<'_> {
