@@ -292,7 +292,15 @@ impl AgentClient {
         &self,
         request: &ApiRequest<'_>,
     ) -> Option<T> {
-        let http = self.build_request(request).timeout(OPTIONAL_REQUEST_TIMEOUT);
+        self.try_fetch_json_within(request, OPTIONAL_REQUEST_TIMEOUT)
+    }
+
+    pub(super) fn try_fetch_json_within<T: serde::de::DeserializeOwned>(
+        &self,
+        request: &ApiRequest<'_>,
+        timeout: Duration,
+    ) -> Option<T> {
+        let http = self.build_request(request).timeout(timeout);
         let response = self.block_on(self.send_and_read_body(request, http)).ok()?;
         serde_json::from_slice(&response.into_body(request.context).ok()?).ok()
     }

@@ -2,19 +2,14 @@
 
 use std::time::Duration;
 
-use tokio::time::timeout;
-
-use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::client::{AgentClient, ApiRequest};
 use crate::output::Output;
 
 /// Returns no notices if the agent is Consul or an older version, or if no server responds in time.
 pub(crate) fn fetch_notices(client: &AgentClient, service: &str) -> Vec<String> {
     let request = ApiRequest::get("", "/v1/internal/ui/notices");
     let request = request.with_param("service", Some(service.to_owned()));
-    match client.block_on(async { timeout(TIMEOUT, client.send(&request)).await }) {
-        Ok(Ok(response)) => decode_json("", &response.body).unwrap_or_default(),
-        _ => Vec::new(),
-    }
+    client.try_fetch_json_within(&request, TIMEOUT).unwrap_or_default()
 }
 
 pub(crate) fn print_notices(notices: &[String], output: &mut Output) {

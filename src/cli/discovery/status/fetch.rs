@@ -8,7 +8,6 @@ use lictor_base::model::report::severity::{
     DUPLICATE_CLUSTER_NOTICE, Problem, ProblemKind, describe_overdue_renewal,
 };
 use serde::de::DeserializeOwned;
-use tokio::time::timeout;
 
 use crate::api::agent::{AgentHistory, AgentMember, AgentSelf};
 use crate::api::operator::OperatorHealth;
@@ -86,8 +85,7 @@ pub(super) fn select_overdue_renewals(
 /// provide its history in time.
 fn fetch_flapping_checks(client: &AgentClient) -> Option<impl Iterator<Item = Problem>> {
     let request = get("/v1/agent/history").with_param("since", Some("1h".to_owned()));
-    let response = client.block_on(async { timeout(HISTORY_TIMEOUT, client.send(&request)).await });
-    let history: AgentHistory = decode_json(ERROR_CONTEXT, &response.ok()?.ok()?.body).ok()?;
+    let history: AgentHistory = client.try_fetch_json_within(&request, HISTORY_TIMEOUT)?;
     let (kind, lines) = (ProblemKind::Flapping, history.summary.into_iter().filter(|it| it.flaps));
     Some(lines.map(move |it| Problem { kind, output: it.text, ..Problem::default() }))
 }

@@ -297,9 +297,13 @@ impl<'a> ResolutionTrace<'a> {
         let kind = lookup::identify_resolver_software(server);
         let name = kind.map_or("resolver", ResolverKind::program_name);
         let is_working = self.matches_agent_answer(found);
+        let config = match kind {
+            Some(kind) if is_local_address(server) => {
+                read_libc_config_file(kind.config_path()).unwrap_or_default()
+            }
+            _ => String::new(),
+        };
         if let Some(kind) = kind
-            && is_local_address(server)
-            && let Ok(config) = read_libc_config_file(kind.config_path())
             && let Some(port) = kind.find_stale_port(&config, self.agent)
         {
             let current = self.agent.address.port();
@@ -349,9 +353,7 @@ impl<'a> ResolutionTrace<'a> {
         }
         let mut remedy = kind.setup_instructions(self.agent);
         let (path, lines) = (kind.config_path(), kind.forwarding_config_lines(self.agent));
-        if is_local_address(server)
-            && read_libc_config_file(path).is_ok_and(|it| it.contains(&lines))
-        {
+        if config.contains(&lines) {
             remedy = format!(
                 "# {path} already forwards the domain.\n\
                  # Check that the main configuration includes that file, and does not override it.\n{}",

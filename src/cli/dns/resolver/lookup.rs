@@ -114,8 +114,7 @@ pub(super) fn identify_resolver_software(server: SocketAddr) -> Option<ResolverK
     if server == RESOLVED_STUB {
         return Some(ResolverKind::SystemdResolved);
     }
-    let options = QueryOptions { class: CLASS_CHAOS, ..QueryOptions::default() };
-    let answer = send_dns_query(server, "version.bind", "TXT", &options).ok()?;
+    let answer = query_version(server).ok()?;
     match answer.answers.first()?.data.to_string().split([' ', '-', '.']).next()? {
         "dnsmasq" => Some(ResolverKind::Dnsmasq),
         "unbound" => Some(ResolverKind::Unbound),
@@ -136,9 +135,12 @@ pub(super) fn is_local_address(server: SocketAddr) -> bool {
 
 /// Returns whether the host reports that nothing listens on the port.
 pub(super) fn is_closed(server: SocketAddr) -> bool {
+    query_version(server).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+fn query_version(server: SocketAddr) -> io::Result<Message> {
     let options = QueryOptions { class: CLASS_CHAOS, ..QueryOptions::default() };
     send_dns_query(server, "version.bind", "TXT", &options)
-        .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 fn query_with_options(

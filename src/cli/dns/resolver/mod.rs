@@ -31,7 +31,7 @@ use crate::api::agent::AgentSelf;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::dns::dig::server;
 use crate::dns::resolver::resolv_conf::ResolvConf;
-use crate::dns::resolver::setup::{ResolverKind, SetupTarget};
+use crate::dns::resolver::setup::SetupTarget;
 use crate::error::CliError;
 use crate::output::Output;
 
@@ -80,9 +80,6 @@ pub(crate) fn run(command: &ResolverCommand, output: &mut Output) -> Result<(), 
         ResolverCommand::Setup { kind: Some(kind), agent } => {
             let agent = AgentDns::discover(agent, output)?;
             output.print_text(&match kind {
-                SetupTarget::Resolver(kind @ ResolverKind::Unbound) if setup::is_unbound_old() => {
-                    kind.setup_instructions(&agent).replace("    infra-", "    # infra-")
-                }
                 SetupTarget::Resolver(kind) => kind.setup_instructions(&agent),
                 SetupTarget::Docker => docker::setup(&agent)?,
                 SetupTarget::CoreDns => setup::coredns_instructions(&agent),

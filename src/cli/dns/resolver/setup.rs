@@ -132,7 +132,11 @@ impl ResolverKind {
                 "# Start the agent with `-dns-port 53` first: this file cannot name a port.\n{RECURSORS_HINT}"
             ),
         };
-        format!("# {location}:\n{}\n{rest}", self.forwarding_config_lines(agent))
+        let mut lines = self.forwarding_config_lines(agent);
+        if self == Self::Unbound && is_unbound_old() {
+            lines = lines.replace("    infra-", "    # infra-");
+        }
+        format!("# {location}:\n{lines}\n{rest}")
     }
 
     /// Returns the configuration lines that forward the domain, as shown in the manual.
@@ -206,7 +210,7 @@ stub-zone:
 }
 
 /// Returns whether this machine has an unbound that would not start with the `infra-` lines.
-pub(super) fn is_unbound_old() -> bool {
+fn is_unbound_old() -> bool {
     let run = |program| Command::new(program).arg("-h").output();
     let help = run("unbound").or_else(|_| run("/usr/sbin/unbound")).map(|it| it.stdout);
     let help = String::from_utf8(help.unwrap_or_default()).unwrap_or_default();
