@@ -6,9 +6,9 @@ use tokio::time::sleep;
 
 use crate::sim::network::{LinkCapacity, SimNetwork};
 
-/// The traffic of a cluster before its first fault, in kbit/s.
+/// The traffic to which a cluster must return, derived from that before its first fault.
 pub(super) struct TrafficAtRest {
-    rate: u64,
+    kbit_per_second_max: u64,
     /// How many periods the recovery may take.
     periods_max: usize,
 }
@@ -21,22 +21,24 @@ impl TrafficAtRest {
         // Agents recognize congestion by late acks. A short queue drops the packets instead.
         let is_lossy = capacity.queue < SHORT_QUEUE;
         let periods_max = if is_lossy { LOSSY_RECOVERY_PERIODS } else { RECOVERY_PERIODS };
-        Self { rate: measure_rate(net).await, periods_max }
+        // The gossip about the joins may still be spreading, and a full link must not count as rest.
+        let kbit_per_second_max = (2 * measure_rate(net).await).min(capacity.kbit_per_second / 2);
+        Self { kbit_per_second_max, periods_max }
     }
 
     /// Must be called when the last fault ends.
     pub(super) async fn check_recovery(&self, net: &SimNetwork) -> Result<(), String> {
-        let (rest, mut rates, mut last) = (self.rate, Vec::new(), measure_rate(net).await);
-        while rates.len() < RECOVERY_PERIODS || (2 * rest < last && rates.len() < self.periods_max)
-        {
+        let limit = self.kbit_per_second_max;
+        let (mut rates, mut last) = (Vec::new(), measure_rate(net).await);
+        while rates.len() < RECOVERY_PERIODS || (limit < last && rates.len() < self.periods_max) {
             rates.push(last);
             last = measure_rate(net).await;
         }
         let summary = format!(
-            "the traffic is {rest} kbit/s at rest, {rates:?} after the faults, and then {last}"
+            "the traffic is {rates:?} kbit/s after the faults, and then {last}; the limit is {limit}"
         );
         tracing::info!("{summary}");
-        if last <= 2 * rest { Ok(()) } else { Err(summary) }
+        if last <= limit { Ok(()) } else { Err(summary) }
     }
 }
 

@@ -8,7 +8,8 @@
 //! | a further probe fails in succession | halves | slow down after the sixth |
 //! | a late ack follows three failures, which shows congestion | drops to the minimum | slow down |
 //! | a late ack follows a slow success and a failure | halves; a quarter of the maximum shows congestion | unchanged |
-//! | a probe fails after eight delayed successes, which shows congestion | halves, and grows slowly while the delay lasts | slow down at a quarter of the maximum |
+//! | a probe fails after eight delayed successes, which shows congestion | halves | as in the next row |
+//! | a success is delayed during congestion | grows slowly | slow down at a quarter of the maximum |
 //! | a probe succeeds in time | doubles, or grows by a quarter after congestion | return to normal |
 //!
 //! Regular probes and all replies are always sent, if necessary without their piggybacked updates.
@@ -101,7 +102,7 @@ impl TrafficBudget {
             |sent: &mut Now| is_for_latest_probe && now.since(*sent) <= self.probe_period;
         if let Some(sent) = self.probe_sent_at.take_if(is_timely) {
             (self.failed_probes, self.latest_rtt) = (0, now.since(sent));
-            self.shortest_rtt = self.shortest_rtt.min(self.latest_rtt);
+            self.shortest_rtt = self.shortest_rtt.saturating_add(RTT_DRIFT).min(self.latest_rtt);
             let is_delayed = self.shortest_rtt + self.probe_period / 4 < self.latest_rtt;
             self.delayed_successes =
                 if is_delayed { self.delayed_successes.saturating_add(1) } else { 0 };
@@ -136,7 +137,8 @@ impl TrafficBudget {
 
     /// A full queue that is shorter than half of the probe period delays every ack, but makes none late.
     fn has_standing_queue(&self) -> bool {
-        DELAYED_SUCCESSES_MIN <= self.delayed_successes
+        let successes_min = if self.is_congested { 1 } else { DELAYED_SUCCESSES_MIN };
+        successes_min <= self.delayed_successes
     }
 
     fn set_rate(&mut self, rate: u64, now: Now) {
@@ -175,6 +177,10 @@ const SLOWDOWN_FAILURES_MIN: u32 = 6;
 /// So many in succession are rare even if half of the members are distant.
 const DELAYED_SUCCESSES_MIN: u32 = 8;
 
+/// The shortest round-trip time grows by this much with each success, so that a route that stays slower
+/// does not look like a queue for more than a few minutes.
+const RTT_DRIFT: Duration = Duration::from_micros(250);
+
 const SLOWDOWN: u32 = 4;
 
 #[cfg(test)]
@@ -192,11 +198,13 @@ mod tests {
             ("+ssssssss-s", 24_375, 1),
             ("+ssssssss-++++", 48_000, 1),
             ("+ssssssss-s-s-s", 6_284, 4),
+            (&format!("+{}-s-s-s", "s".repeat(1_200)), 48_000, 1),
             ("sLLLs", 3_750, 1),
             ("----", 12_000, 1),
             ("-------", 3_000, 4),
             ("-------++++", 48_000, 1),
             ("---L", 3_000, 4),
+            ("+---Ls", 3_046, 4),
             ("---L+", 3_750, 1),
             ("---L+++++++++++++", 48_000, 1),
         ] {
