@@ -240,14 +240,19 @@ impl AgentHandle {
     }
 }
 
+/// Returns `None` for a truncated response, as when a client agent loses its server after the headers.
 fn parse_response(response: &[u8]) -> Option<HttpResponse> {
     let end = response.windows(4).position(|it| it == b"\r\n\r\n")?;
     let head = String::from_utf8_lossy(&response[..end]).to_ascii_lowercase();
-    let index = head.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
+    let number = |name| head.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+    let body = &response[end + 4..];
+    if number("content-length: ").is_some_and(|length| (body.len() as u64) < length) {
+        return None;
+    }
     Some(HttpResponse {
         status: head.split(' ').nth(1)?.parse().unwrap(),
-        index: index.map_or(0, |index| index.parse().unwrap()),
-        age: head.lines().find_map(|line| line.strip_prefix("age: ")?.parse().ok()),
-        body: response[end + 4..].to_vec(),
+        index: number("x-consul-index: ").unwrap_or(0),
+        age: number("age: "),
+        body: body.to_vec(),
     })
 }
