@@ -9,7 +9,7 @@
 //! | a late ack follows three failures, which shows congestion | drops to the minimum | slow down |
 //! | a late ack follows a slow success and a failure | halves; a quarter of the maximum shows congestion | unchanged |
 //! | a probe fails after eight delayed successes, which shows congestion | halves | as in the next row |
-//! | a success is delayed during congestion | grows slowly | slow down at a quarter of the maximum |
+//! | a success is delayed during congestion, soon after a failure | grows slowly | slow down at a quarter of the maximum |
 //! | a probe succeeds in time | doubles, or grows by a quarter after congestion | return to normal |
 //!
 //! Regular probes and all replies are always sent, if necessary without their piggybacked updates.
@@ -29,6 +29,7 @@ pub(super) struct TrafficBudget {
     /// When the latest regular probe was sent, unless it has succeeded.
     probe_sent_at: Option<Now>,
     failed_probes: u32,
+    successes_since_failure: u32,
     /// The round-trip time of the latest probe that succeeded.
     latest_rtt: Duration,
     shortest_rtt: Duration,
@@ -57,6 +58,7 @@ impl TrafficBudget {
             probe_period,
             probe_sent_at: None,
             failed_probes: 0,
+            successes_since_failure: 0,
             latest_rtt: Duration::ZERO,
             shortest_rtt: Duration::MAX,
             delayed_successes: 0,
@@ -88,6 +90,7 @@ impl TrafficBudget {
 
     pub(super) fn record_probe(&mut self, now: Now) {
         if self.probe_sent_at.replace(now).is_some() {
+            self.successes_since_failure = 0;
             self.failed_probes = self.failed_probes.saturating_add(1);
             if 1 < self.failed_probes || self.has_standing_queue() {
                 self.set_rate(self.rate / 2, now);
@@ -102,7 +105,8 @@ impl TrafficBudget {
             |sent: &mut Now| is_for_latest_probe && now.since(*sent) <= self.probe_period;
         if let Some(sent) = self.probe_sent_at.take_if(is_timely) {
             (self.failed_probes, self.latest_rtt) = (0, now.since(sent));
-            self.shortest_rtt = self.shortest_rtt.saturating_add(RTT_DRIFT).min(self.latest_rtt);
+            self.successes_since_failure = self.successes_since_failure.saturating_add(1);
+            self.shortest_rtt = self.shortest_rtt.min(self.latest_rtt);
             let is_delayed = self.shortest_rtt + self.probe_period / 4 < self.latest_rtt;
             self.delayed_successes =
                 if is_delayed { self.delayed_successes.saturating_add(1) } else { 0 };
@@ -139,6 +143,7 @@ impl TrafficBudget {
     fn has_standing_queue(&self) -> bool {
         let successes_min = if self.is_congested { 1 } else { DELAYED_SUCCESSES_MIN };
         successes_min <= self.delayed_successes
+            && self.successes_since_failure < LOSSLESS_PROBES_MIN
     }
 
     fn set_rate(&mut self, rate: u64, now: Now) {
@@ -177,9 +182,8 @@ const SLOWDOWN_FAILURES_MIN: u32 = 6;
 /// So many in succession are rare even if half of the members are distant.
 const DELAYED_SUCCESSES_MIN: u32 = 8;
 
-/// The shortest round-trip time grows by this much with each success, so that a route that stays slower
-/// does not look like a queue for more than a few minutes.
-const RTT_DRIFT: Duration = Duration::from_micros(250);
+/// A full queue drops packets, so a delay that lasts for so many successes is that of a longer route.
+const LOSSLESS_PROBES_MIN: u32 = 8;
 
 const SLOWDOWN: u32 = 4;
 
@@ -198,7 +202,7 @@ mod tests {
             ("+ssssssss-s", 24_375, 1),
             ("+ssssssss-++++", 48_000, 1),
             ("+ssssssss-s-s-s", 6_284, 4),
-            (&format!("+{}-s-s-s", "s".repeat(1_200)), 48_000, 1),
+            ("+ssssssss--------ssssssssssssssssssss", 48_000, 1),
             ("sLLLs", 3_750, 1),
             ("----", 12_000, 1),
             ("-------", 3_000, 4),

@@ -101,7 +101,7 @@ mod scripts {
         failing_disk hand_over hung_follower hung_leader isolated_leader isolated_servers lost_zone
         merged_pool moved_agent moved_alone moved_and_restarted moved_apart moved_instance
         moved_together narrow_link narrow_link_with_short_queue narrow_link_without_late_acks
-        narrow_link_with_varying_delay new_addresses outdated_server
+        narrow_link_with_varying_delay new_addresses outage_on_a_longer_route outdated_server
         paused_while_loading primary_agent_restarts
         primary_cut_off primary_gets_a_check_while_starting primary_on_a_server primary_starts_late
         primary_starts_slowly rejected_agent removed_lease renumbered_and_wiped renumbered_site
