@@ -270,6 +270,7 @@ fn warn_if_invalid_target(
     target: &str,
 ) {
     let location = read::key_location(value, key);
+    let is_url = target.contains("://");
     let target = if key == "grpc" { target.split('/').next().unwrap_or_default() } else { target };
     let has_port = target.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let lower = target.to_ascii_lowercase();
@@ -283,6 +284,9 @@ fn warn_if_invalid_target(
                 location,
                 format!("`{displayed}` is not a URL that starts with `http://` or `https://`"),
             );
+        }
+        "tcp" | "udp" | "h2ping" | "grpc" if is_url => {
+            diagnostics.warn(location, format!("`{key}` does not take a URL; write `host:port`"));
         }
         "tcp" | "udp" | "h2ping" | "grpc" if !has_port => {
             diagnostics.warn(location, format!("`{displayed}` has no port; write `host:port`"));

@@ -1,0 +1,1 @@
+check { name = "url", tcp = "tcp://localhost:8000", interval = "10s" }
