@@ -4,14 +4,12 @@
 //! A server computes the summary. Only `-all`, `-format json`, and a server that cannot compute it
 //! make the command download the catalog. All reads are stale, so that they work without a leader.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use lictor_base::model::failover::{FailoverReport, FailoverRole};
 use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, ProblemKind};
-use serde::de::IgnoredAny;
 
 use crate::api::agent::AgentSelf;
 use crate::arguments::too_many_args_error;
@@ -23,7 +21,9 @@ use crate::discovery::status::fetch::{
 };
 use crate::discovery::status::problems::CheckResult;
 use crate::discovery::status::report::{StatusData, StatusReport};
-use crate::discovery::status::service::{render_headline, render_instances, unknown_service_error};
+use crate::discovery::status::service::{
+    explain_unknown_service, render_headline, render_instances,
+};
 use crate::error::CliError;
 use crate::output::color::Palette;
 use crate::output::table::OutputFormat;
@@ -203,9 +203,7 @@ fn print_service(
     let folded = name.to_lowercase();
     let Some(service) = report.services.iter_mut().find(|it| it.service.to_lowercase() == folded)
     else {
-        let services: BTreeMap<String, Option<IgnoredAny>> =
-            fetch_if_available(client, "/v1/catalog/services")?;
-        return Err(unknown_service_error(name, services.keys().map(String::as_str)));
+        return Err(explain_unknown_service(client, name)?);
     };
     service.count_failed_starts();
     service.notices = fetch_notices(client, name);

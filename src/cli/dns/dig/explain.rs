@@ -1,7 +1,7 @@
 //! Implements `lictor dig -explain`, which fetches the explanation of a DNS answer from the agent's
 //! HTTP API.
 
-use lictor_base::model::report::explanation::DnsExplanation;
+use lictor_base::model::report::explanation::{DnsExplanation, ZoneKind};
 use lictor_base::model::transport::DnsTransport;
 use lictor_dns::responder::explain::render_explanation;
 use serde_json::Value;
@@ -48,7 +48,20 @@ pub(super) fn run(
     for service in explanation.names.iter().filter_map(|it| it.service.as_ref()) {
         print_notices(&fetch_notices(&client, service), output);
     }
+    if let Some(name) = suggest_service_name(&explanation) {
+        output.print_diagnostic(&format!("hint: a service's name has the form `{name}`"));
+    }
     Ok(())
+}
+
+/// Returns `web.service.consul` for a nonexistent `web.consul`.
+fn suggest_service_name(explanation: &DnsExplanation) -> Option<String> {
+    let report = explanation.names.last()?;
+    let (label, parent) = report.name.split_once('.')?;
+    (report.zone.kind == ZoneKind::Domain
+        && parent.eq_ignore_ascii_case(&report.zone.apex)
+        && explanation.answer.as_ref()?.rcode == "NXDOMAIN")
+        .then(|| format!("{label}.service.{}", parent.trim_end_matches('.')))
 }
 
 /// Prefix of error messages.

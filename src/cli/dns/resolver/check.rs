@@ -328,6 +328,13 @@ impl<'a> ResolutionTrace<'a> {
         if matches!(self.expected, AddressLookupResult::Alias(_)) && self.reaches_agent(server) {
             return ResolutionHop::broken(name, text, HOST_NAME_REMEDY.to_owned());
         }
+        // dnsmasq also refuses a name for which it has no server. A refusal may hide the version.
+        if *found == AddressLookupResult::Empty(ResponseCode::Refused)
+            && matches!(kind, None | Some(ResolverKind::Bind | ResolverKind::Unbound))
+            && is_local_address(server)
+        {
+            return ResolutionHop::broken(name, text, RECURSION_REMEDY.to_owned());
+        }
         // If the agent listens only on loopback, a resolver on another machine cannot forward
         // queries to it.
         let can_forward = !self.agent.address.ip().is_loopback() || is_local_address(server);
@@ -447,6 +454,10 @@ const GENERIC_REMEDY: &str = "\
 const HOST_NAME_REMEDY: &str = "\
 # The resolver reaches the agent, but the service's address is a host name that neither resolves.
 # Register an IP address instead, or give the agent `recursors` that know that name.";
+
+const RECURSION_REMEDY: &str = "\
+# The resolver must allow recursive queries from this machine, even for a forwarded domain.
+# For BIND, check `recursion`, `allow-recursion` and `allow-query`; for unbound, `access-control`.";
 
 const DOCKER_REMEDY: &str = "# Run as root: lictor resolver setup docker | sh";
 
