@@ -193,12 +193,24 @@ impl PoolJoiner {
     /// If the servers' IP addresses changed during a network partition, gossip alone could not
     /// reconnect the two sides.
     async fn join_missing_seeds_periodically(&self, discovery: &mut SeedDiscovery) {
-        let mut known = BTreeSet::new();
+        let (mut known, mut delay) = (BTreeSet::new(), PARTITION_REPAIR_INTERVAL);
+        let mut pool = self.pool.clone();
         while self.pool.members().first().is_some_and(Member::is_server) {
-            sleep(PARTITION_REPAIR_INTERVAL).await;
-            let mut seeds = discovery.discover(DISCOVERY_INTERVAL_JOINED).await;
-            seeds.extend_from_slice(&self.settings.retry_join);
-            self.pool.join_seeds_missing_from_pool(&seeds, &mut known).await;
+            let attempt = async {
+                sleep(delay).await;
+                let mut seeds = discovery.discover(DISCOVERY_INTERVAL_JOINED).await;
+                seeds.extend_from_slice(&self.settings.retry_join);
+                self.pool.join_seeds_missing_from_pool(&seeds, &mut known).await;
+            };
+            delay = tokio::select! {
+                biased;
+                () = pool.wait_until_own_address_changes() => {
+                    // The seeds know only the old address, and may have moved too.
+                    known.clear();
+                    Duration::ZERO
+                }
+                () = attempt => PARTITION_REPAIR_INTERVAL,
+            };
         }
         std::future::pending::<()>().await;
     }

@@ -189,6 +189,14 @@ impl PoolHandle {
         }
     }
 
+    pub(super) async fn wait_until_own_address_changes(&mut self) {
+        let own_address = |pool: &Self| pool.members().first().map(|it| it.address);
+        let before = own_address(self);
+        while own_address(self) == before {
+            self.changed().await;
+        }
+    }
+
     /// Returns the time since the pool was started.
     pub(crate) fn uptime(&self) -> Duration {
         clock::monotonic() - self.started
