@@ -244,7 +244,8 @@ impl AgentHandle {
 fn parse_response(response: &[u8]) -> Option<HttpResponse> {
     let end = response.windows(4).position(|it| it == b"\r\n\r\n")?;
     let head = String::from_utf8_lossy(&response[..end]).to_ascii_lowercase();
-    let number = |name| head.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+    let header = |name| head.lines().find_map(|line| line.strip_prefix(name));
+    let number = |name| header(name).map(|value| value.parse::<u64>().unwrap());
     let body = &response[end + 4..];
     if number("content-length: ").is_some_and(|length| (body.len() as u64) < length) {
         return None;
