@@ -8,8 +8,7 @@ use lictor_base::model::report::caveat::CaveatKind;
 use lictor_base::model::report::severity::ServiceState;
 use serde::de::IgnoredAny;
 
-use crate::api::catalog::AgentService;
-use crate::api::catalog::HealthCheck;
+use crate::api::catalog::{AgentService, HealthCheck};
 use crate::arguments::suggest_similar_name;
 use crate::client::AgentClient;
 use crate::discovery::status::fetch::{fetch_if_available, get};

@@ -297,10 +297,9 @@ impl<'a> ResolutionTrace<'a> {
         let kind = lookup::identify_resolver_software(server);
         let name = kind.map_or("resolver", ResolverKind::program_name);
         let is_working = self.matches_agent_answer(found);
+        let is_local = is_local_address(server);
         let config = match kind {
-            Some(kind) if is_local_address(server) => {
-                read_libc_config_file(kind.config_path()).unwrap_or_default()
-            }
+            Some(kind) if is_local => read_libc_config_file(kind.config_path()).unwrap_or_default(),
             _ => String::new(),
         };
         if let Some(kind) = kind
@@ -331,13 +330,13 @@ impl<'a> ResolutionTrace<'a> {
         // dnsmasq also refuses a name for which it has no server. A refusal may hide the version.
         if *found == AddressLookupResult::Empty(ResponseCode::Refused)
             && matches!(kind, None | Some(ResolverKind::Bind | ResolverKind::Unbound))
-            && is_local_address(server)
+            && is_local
         {
             return ResolutionHop::broken(name, text, RECURSION_REMEDY.to_owned());
         }
         // If the agent listens only on loopback, a resolver on another machine cannot forward
         // queries to it.
-        let can_forward = !self.agent.address.ip().is_loopback() || is_local_address(server);
+        let can_forward = !self.agent.address.ip().is_loopback() || is_local;
         let kind = match kind {
             Some(kind) if can_forward => kind,
             _ => return ResolutionHop::broken(name, text, GENERIC_REMEDY.to_owned()),

@@ -65,16 +65,16 @@ fn explain_unknown(caller: &AgentClient, secret: &str) -> Option<String> {
 }
 
 fn get_json<T: DeserializeOwned>(client: &AgentClient, path: &str) -> Option<T> {
-    let response = get(client, path).filter(|response| response.status == 200)?;
-    serde_json::from_slice(&response.body).ok()
+    client.try_fetch_json_within(&ApiRequest::get(CONTEXT, path), LOOKUP_TIMEOUT)
 }
 
 fn get(client: &AgentClient, path: &str) -> Option<HttpResponse> {
-    let request = ApiRequest::get("Error checking the token", path);
+    let request = ApiRequest::get(CONTEXT, path);
     let send = async { tokio::time::timeout(LOOKUP_TIMEOUT, client.send(&request)).await };
     client.block_on(send).ok()?.ok()
 }
 
+const CONTEXT: &str = "Error checking the token";
 const SELF_PATH: &str = "/v1/acl/token/self";
 
 /// Time limit for each lookup, so that unreachable servers barely delay setting the token.
