@@ -414,6 +414,25 @@ fn script_probe(text: &str, timeout: Duration) -> Probe {
 }
 
 #[tokio::test]
+async fn a_program_that_cannot_start_names_the_cause() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("check").display().to_string();
+    for (text, program, cause) in [
+        (r"#!/bin/sh\r\n", &*path, "remove CRLF line endings"),
+        (r"#!/bin/nonesuch\n", &path, "its interpreter does not"),
+        (r"\357\273\277#!/bin/sh\n", &path, "without a byte order mark"),
+        ("", "/bin/sh -c true", "each argument as a separate string"),
+    ] {
+        // If this process wrote the file, another test's child could inherit it and cause ETXTBSY.
+        let write = format!("printf '{text}' >'{path}'; chmod +x '{path}'");
+        run_probe(script_probe(&write, LONG_TIMEOUT), 4096).await;
+        let probe = Probe::Script { args: vec![program.to_owned()], timing: timing(LONG_TIMEOUT) };
+        let output = run_probe(probe, 4096).await.output;
+        assert!(output.contains(cause), "{text}: {output}");
+    }
+}
+
+#[tokio::test]
 async fn exit_codes_map_to_statuses() {
     let cases = [
         ("echo out; echo err >&2; exit 0", expect![[r#"passing "out\nerr\n""#]]),
