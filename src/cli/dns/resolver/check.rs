@@ -357,14 +357,9 @@ impl<'a> ResolutionTrace<'a> {
                 remedy,
             );
         }
-        let mut remedy = kind.setup_instructions(self.agent);
-        let (path, lines) = (kind.config_path(), kind.forwarding_config_lines(self.agent));
-        if config.contains(&lines) {
-            remedy = format!(
-                "# {path} already forwards the domain.\n\
-                 # Check that the main configuration includes that file, and does not override it.\n{}",
-                kind.restart_hint()
-            );
+        let mut remedy = kind.repair_instructions(&config, self.agent);
+        if let Some(hint) = kind.local_data_hint().filter(|_| found.is_conclusive_answer()) {
+            remedy = format!("{hint}\n{remedy}");
         }
         ResolutionHop::broken(name, text, remedy)
     }

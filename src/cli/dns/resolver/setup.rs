@@ -139,6 +139,19 @@ impl ResolverKind {
         format!("# {location}:\n{lines}\n{rest}")
     }
 
+    /// Returns `setup_instructions`, unless the resolver's `config` already follows them.
+    pub(super) fn repair_instructions(self, config: &str, agent: &AgentDns) -> String {
+        if !config.contains(&self.forwarding_config_lines(agent)) {
+            return self.setup_instructions(agent);
+        }
+        format!(
+            "# {} already forwards the domain.\n\
+             # Check that the main configuration includes that file, and does not override it.\n{}",
+            self.config_path(),
+            self.restart_hint()
+        )
+    }
+
     /// Returns the configuration lines that forward the domain, as shown in the manual.
     pub(super) fn forwarding_config_lines(self, AgentDns { address, domain }: &AgentDns) -> String {
         let (ip, port) = (address.ip(), address.port());
@@ -202,6 +215,17 @@ stub-zone:
             )),
             Self::SystemdResolved | Self::Bind | Self::Direct => None,
         }
+    }
+
+    /// Names the settings with which the resolver answers by itself, although it should forward.
+    pub(super) fn local_data_hint(self) -> Option<String> {
+        let settings = match self {
+            Self::Dnsmasq => "`address=`, `local=` or `host-record=`",
+            Self::Unbound => "`local-data`, `auth-zone` or non-transparent `local-zone`",
+            Self::Bind => "primary zone or `response-policy`",
+            Self::SystemdResolved | Self::Direct => return None,
+        };
+        Some(format!("# Local data takes precedence: remove any {settings} for this name."))
     }
 
     pub(super) fn restart_hint(self) -> String {
