@@ -1,5 +1,6 @@
 //! Sends the requests of `lictor status`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use lictor_base::model::cluster::member::Member;
@@ -7,10 +8,12 @@ use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{
     DUPLICATE_CLUSTER_NOTICE, Problem, ProblemKind, describe_overdue_renewal,
 };
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::api::agent::{AgentHistory, AgentMember, AgentSelf};
+use crate::api::catalog::AgentService;
 use crate::api::operator::OperatorHealth;
+use crate::arguments::suggest_similar_name;
 use crate::client::{AgentClient, ApiRequest, decode_json};
 use crate::discovery::status::ERROR_CONTEXT;
 use crate::discovery::status::report::StatusData;
@@ -51,6 +54,29 @@ pub(super) fn fetch_details(
         is_duplicate: agent.notices().any(|(key, _)| key == DUPLICATE_CLUSTER_NOTICE),
         other_problems: Vec::new(),
     })
+}
+
+/// Looks up what the name of an unknown service may mean, and returns the error to show.
+pub(super) fn explain_unknown_service(
+    client: &AgentClient,
+    name: &str,
+) -> Result<CliError, CliError> {
+    let text = format!("Unknown service {name:?}");
+    let local: BTreeMap<String, AgentService> =
+        client.try_fetch_json(&get("/v1/agent/services")).unwrap_or_default();
+    if let Some(instance) = local.get(name).filter(|it| it.service != name) {
+        let hint = format!("that is the ID of an instance of {:?}", instance.service);
+        return Ok(CliError::with_hint(text, hint));
+    }
+    let services: BTreeMap<String, Option<IgnoredAny>> =
+        fetch_if_available(client, "/v1/catalog/services")?;
+    let names = services.keys().map(String::as_str);
+    if let Some(similar) = suggest_similar_name(&name.to_lowercase(), names) {
+        return Ok(CliError::Message(format!("{text}; did you mean {similar:?}?")));
+    }
+    let hint = "`lictor catalog services` lists the names that you may read; a new file needs \
+                `lictor reload` on its machine";
+    Ok(CliError::with_hint(text, hint))
 }
 
 /// Fetches the flapping checks and overdue renewals, for a server that computes no summary.

@@ -17,13 +17,12 @@ use crate::client::{AgentClient, ClientFlags};
 use crate::discovery::consumers;
 use crate::discovery::notices::{fetch_notices, print_notices};
 use crate::discovery::status::fetch::{
-    FAIL_OPEN_PATH, fetch_details, fetch_if_available, fetch_other_problems, fetch_summary, get,
+    FAIL_OPEN_PATH, explain_unknown_service, fetch_details, fetch_if_available,
+    fetch_other_problems, fetch_summary, get,
 };
 use crate::discovery::status::problems::CheckResult;
 use crate::discovery::status::report::{StatusData, StatusReport};
-use crate::discovery::status::service::{
-    explain_unknown_service, render_headline, render_instances,
-};
+use crate::discovery::status::service::{render_headline, render_instances};
 use crate::error::CliError;
 use crate::output::color::Palette;
 use crate::output::table::OutputFormat;

@@ -6,38 +6,12 @@ use std::net::Ipv6Addr;
 use lictor_base::model::health::HealthSeverity;
 use lictor_base::model::report::caveat::CaveatKind;
 use lictor_base::model::report::severity::ServiceState;
-use serde::de::IgnoredAny;
 
-use crate::api::catalog::{AgentService, HealthCheck};
-use crate::arguments::suggest_similar_name;
-use crate::client::AgentClient;
-use crate::discovery::status::fetch::{fetch_if_available, get};
+use crate::api::catalog::HealthCheck;
 use crate::discovery::status::render::fit_last_column;
 use crate::discovery::status::report::{InstanceStatusReport, ServiceStatusReport};
-use crate::error::CliError;
 use crate::output::color::Palette;
 use crate::output::table::{render_with_state_column, row};
-
-/// Returns the error for a service that does not exist, with its most likely cause.
-pub(super) fn explain_unknown_service(
-    client: &AgentClient,
-    name: &str,
-) -> Result<CliError, CliError> {
-    let text = format!("Unknown service {name:?}");
-    let services: BTreeMap<String, Option<IgnoredAny>> =
-        fetch_if_available(client, "/v1/catalog/services")?;
-    let names = services.keys().map(String::as_str);
-    if let Some(similar) = suggest_similar_name(&name.to_lowercase(), names) {
-        return Ok(CliError::Message(format!("{text}; did you mean {similar:?}?")));
-    }
-    let local: BTreeMap<String, AgentService> =
-        client.try_fetch_json(&get("/v1/agent/services")).unwrap_or_default();
-    let hint = match local.get(name).filter(|it| it.service != name) {
-        Some(instance) => format!("that is the ID of an instance of {:?}", instance.service),
-        None => "if a new file defines it, run `lictor reload` on that machine".to_owned(),
-    };
-    Ok(CliError::with_hint(text, hint))
-}
 
 /// Returns a line such as `web degraded: 1 of 2 instances in DNS`.
 pub(super) fn render_headline(service: &ServiceStatusReport, palette: Palette) -> String {
