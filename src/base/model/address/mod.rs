@@ -124,6 +124,16 @@ impl Address {
                  address, or write `127.0.0.1`"
             ));
         }
+        // Other names without a dot are common, because Docker resolves those of containers.
+        let prefix = text.split_once(|it: char| it.is_ascii_digit()).map(|it| it.0);
+        if matches!(prefix, Some("eth" | "eno" | "ens" | "enp" | "wlan" | "wlp" | "bond" | "wg"))
+            && !text.contains('.')
+        {
+            return Some(format!(
+                "DNS returns `{text}` as a host name; for the address of a network interface, write \
+                 `{{{{ GetInterfaceIP \"{text}\" }}}}` in the agent's file"
+            ));
+        }
         (!text.is_empty() && !self.is_usable())
             .then(|| format!("{}, so DNS omits the instance", AddressError::InvalidHost(text)))
     }
