@@ -123,14 +123,15 @@ fn explain_spawn_error(command: &Command, error: io::Error) -> io::Error {
     let program = command.as_std().get_program().to_string_lossy();
     let cause = match error.raw_os_error().map(Errno::from_raw) {
         Some(Errno::ENOENT) if program_exists(&program) => {
-            "the file exists, but its interpreter does not; check the `#!` line, and remove CRLF \
-             line endings"
+            "it has CRLF line endings, or its interpreter is missing"
         }
-        Some(Errno::ENOENT) if program.contains(' ') => "give each argument as a separate string",
+        Some(Errno::ENOENT) if program.split(' ').next().is_some_and(program_exists) => {
+            "give each argument as a separate string"
+        }
         Some(Errno::ENOEXEC) => "a script must begin with `#!`, without a byte order mark",
         _ => return error,
     };
-    io::Error::new(error.kind(), format!("{error}: {cause}"))
+    io::Error::new(error.kind(), format!("{cause}: {error}"))
 }
 
 fn program_exists(program: &str) -> bool {
