@@ -358,7 +358,7 @@ impl<'a> ResolutionTrace<'a> {
             );
         }
         let mut remedy = kind.repair_instructions(&config, self.agent);
-        if let Some(hint) = kind.local_data_hint().filter(|_| found.is_conclusive_answer()) {
+        if let Some(hint) = kind.local_data_hint() {
             remedy = format!("{hint}\n{remedy}");
         }
         ResolutionHop::broken(name, text, remedy)
@@ -451,7 +451,8 @@ const HOST_NAME_REMEDY: &str = "\
 
 const RECURSION_REMEDY: &str = "\
 # The resolver must allow recursive queries from this machine, even for a forwarded domain.
-# For BIND, check `recursion`, `allow-recursion` and `allow-query`; for unbound, `access-control`.";
+# For BIND, check `recursion`, `allow-recursion` and `allow-query`.
+# For unbound, check `access-control` and `local-zone`.";
 
 const DOCKER_REMEDY: &str = "# Run as root: lictor resolver setup docker | sh";
 

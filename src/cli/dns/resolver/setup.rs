@@ -220,7 +220,7 @@ stub-zone:
     /// Names the settings with which the resolver answers by itself, although it should forward.
     pub(super) fn local_data_hint(self) -> Option<String> {
         let settings = match self {
-            Self::Dnsmasq => "`address=`, `local=` or `host-record=`",
+            Self::Dnsmasq => "`address=`, `local=`, `host-record=` or `addn-hosts` entry",
             Self::Unbound => "`local-data`, `auth-zone` or non-transparent `local-zone`",
             Self::Bind => "primary zone or `response-policy`",
             Self::SystemdResolved | Self::Direct => return None,
