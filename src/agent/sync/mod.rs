@@ -15,6 +15,8 @@
 
 pub(crate) mod task;
 
+mod propose;
+
 mod timer;
 
 mod repair;

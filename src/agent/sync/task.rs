@@ -6,21 +6,17 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use futures_util::future::OptionFuture;
-use futures_util::{StreamExt, stream};
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::limits::SYNC_COMMANDS_MAX;
-use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_base::model::name::CheckId;
 use lictor_base::model::number::Revision;
-use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use lictor_state::acl::{Authorizer, TokenResolver};
-use lictor_state::catalog::command::{Deregistration, FailoverAction};
+use lictor_state::catalog::Command;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
-use lictor_state::catalog::{Command, CommandLevel, Reply};
-use lictor_state::cluster::{ProposeError, Proposer};
+use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -29,8 +25,8 @@ use crate::clock::AgentClock;
 use crate::sync::deferral::DeferredOutputs;
 use crate::sync::fields::FieldMask;
 use crate::sync::foreign::ForeignEntries;
-use crate::sync::log::{SyncLog, SyncedItem, acl_denial_hint};
-use crate::sync::principal::PrincipalSelector;
+use crate::sync::log::{SyncLog, SyncedItem};
+use crate::sync::propose::worst_outcome;
 use crate::sync::refusals::RefusedRegistrations;
 use crate::sync::removed::RemovedTokens;
 use crate::sync::repair::RepairSchedule;
@@ -275,22 +271,6 @@ impl CatalogSyncer {
         SyncReport { outcome, deferred_outputs, scope }
     }
 
-    async fn request_time_for_primaries(&self, primaries: BTreeSet<ServiceId>) -> SyncOutcome {
-        if self.proposer.command_level() < CommandLevel::FAILOVER {
-            return SyncOutcome::InSync;
-        }
-        for id in primaries {
-            let request = FailoverAction::AwaitStartup(self.options.node.clone(), id).into();
-            let principals = self.principal_selector().list_candidates(&request).await;
-            let result = self.propose_until_allowed(Author::default(), &principals, request).await;
-            // A refusal, as for an instance that is not registered yet, must not delay the sync.
-            if result.is_err_and(|it| is_transient(&it)) {
-                return SyncOutcome::NoLeader;
-            }
-        }
-        SyncOutcome::InSync
-    }
-
     /// Returns whether the node's catalog entry needs a write, other than one that the servers have
     /// just refused. Most changes to the entry need none, because they are this agent's own writes
     /// or concern the leader's `serfHealth` check.
@@ -313,21 +293,6 @@ impl CatalogSyncer {
         let own = &self.options.node_info.id;
         let found = self.baseline.as_ref().map(|before| &before.entry.node.id);
         found.is_some_and(|found| found == own)
-    }
-
-    /// A leave skips the remaining commands. It waits for those in flight, which could otherwise
-    /// register the node again.
-    async fn propose_commands_concurrently(&self, commands: Vec<Command>) -> SyncOutcome {
-        let outcomes = stream::iter(commands).map(|command| async move {
-            if !self.leave.is_empty() {
-                return SyncOutcome::NoLeader;
-            }
-            self.propose_and_log_command(command).await
-        });
-        outcomes
-            .buffer_unordered(SYNC_COMMANDS_MAX)
-            .fold(SyncOutcome::InSync, |all, one| async move { worst_outcome(all, one) })
-            .await
     }
 
     /// Plans a sync, and makes the compared state the baseline for the next one.
@@ -439,154 +404,11 @@ impl CatalogSyncer {
         let request = ActionRequest { action, acl, author, done };
         self.requests.upgrade().is_some_and(|requests| requests.try_send(request).is_ok())
     }
-
-    async fn propose_and_log_command(&self, command: Command) -> SyncOutcome {
-        let item = SyncedItem::from_command(&command);
-        let outcome = self.propose_and_log_errors(command).await;
-        match (outcome, item) {
-            (SyncOutcome::InSync, Some(item)) => {
-                lock(&self.log).log_synced(&item, self.clock.now());
-            }
-            (SyncOutcome::Refused, item) => lock(&self.refused_items).extend(item),
-            (SyncOutcome::InSync, None) | (SyncOutcome::NoLeader, _) => {}
-        }
-        outcome
-    }
-
-    async fn propose_and_log_errors(&self, command: Command) -> SyncOutcome {
-        let subject = describe_command(&command);
-        let service = find_service_name(&command, &self.local.load());
-        let mut principals = self.principal_selector().list_candidates(&command).await;
-        principals.extend(self.removed_tokens.find(&command));
-        let hint = acl_denial_hint(principals.first().unwrap_or(&Principal::Agent), &command);
-        let local = self.local.load_full();
-        let planned_from = self.baseline.as_ref().map_or(&*local, |it| &it.local);
-        let author = planned_from.find_author(&command, self.clock.now());
-        match self.propose_until_allowed(author, &principals, command).await {
-            Ok(reply) => match reply.into_result() {
-                Ok(true) => SyncOutcome::InSync,
-                // Not expected: only CAS and lock commands return `false`, and sync proposes
-                // neither.
-                Ok(false) => SyncOutcome::Refused,
-                Err(reject) => {
-                    lock(&self.refused).record(&subject, service, &reject.to_string());
-                    SyncOutcome::Refused
-                }
-            },
-            // No need to log: the process is shutting down, and this task will be cancelled.
-            Err(ProposeError::Stopping) => SyncOutcome::Refused,
-            Err(error) if is_transient(&error) => SyncOutcome::NoLeader,
-            Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => {
-                lock(&self.refused).record(&subject, service, hint);
-                SyncOutcome::Refused
-            }
-            Err(error) => {
-                lock(&self.refused).record(&subject, service, &error.to_string());
-                SyncOutcome::Refused
-            }
-        }
-    }
-
-    /// Removes the catalog entries that keep the commands of `plan` from being authorized. Returns
-    /// whether it removed any.
-    async fn remove_displaced_entries(&self, plan: &SyncPlan) -> bool {
-        let (selector, mut is_removed) = (self.principal_selector(), false);
-        for command in plan.commands.iter().chain(&plan.final_commands) {
-            for removal in selector.plan_displacements(command).await {
-                is_removed |= self.propose_and_log_command(removal).await == SyncOutcome::InSync;
-            }
-        }
-        is_removed
-    }
-
-    /// Proposes `command` with each principal in turn, until one is not denied.
-    async fn propose_until_allowed(
-        &self,
-        author: Author,
-        principals: &[Principal],
-        command: Command,
-    ) -> Result<Reply, ProposeError> {
-        let (last, others) = principals.split_last().ok_or(ProposeError::Denied)?;
-        for principal in others {
-            match self.field_mask.propose(author.clone(), principal, command.clone()).await {
-                Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => {}
-                result => return result,
-            }
-        }
-        self.field_mask.propose(author, last, command).await
-    }
-
-    fn principal_selector(&self) -> PrincipalSelector<'_> {
-        let (local, view) = (self.local.load_full(), self.reader.load_full());
-        PrincipalSelector { tokens: &*self.tokens, local, view }
-    }
-
-    /// Deregisters the local node, with its services and checks, from the catalog.
-    async fn deregister_node(&self, may_return: bool) -> Result<(), String> {
-        let node = self.options.node.clone();
-        let command = if may_return && CommandLevel::TAKEOVER <= self.proposer.command_level() {
-            FailoverAction::Leave(node).into()
-        } else {
-            Command::Deregister(Deregistration::of_node(node))
-        };
-        match self.proposer.propose_from(Author::default(), &Principal::Agent, command).await {
-            Ok(reply) => match reply.into_result() {
-                Ok(true) => Ok(()),
-                Ok(false) => Err("the catalog rejected the deregistration".to_owned()),
-                Err(reject) => Err(reject.to_string()),
-            },
-            Err(error) => Err(error.to_string()),
-        }
-    }
 }
 
 fn registers_critical_node_check(command: &Command) -> bool {
     let mut checks = command.registrations().flat_map(|it| &it.checks);
     checks.any(|check| check.service_id.is_none() && check.status == HealthStatus::Critical)
-}
-
-/// Returns whether to retry soon. Sync commands are idempotent, and a full disk or a missing leader
-/// may be resolved at any moment.
-fn is_transient(error: &ProposeError) -> bool {
-    matches!(
-        error,
-        ProposeError::NoLeader
-            | ProposeError::Unknown
-            | ProposeError::Unconfirmed(_)
-            | ProposeError::Storage(_)
-    )
-}
-
-fn worst_outcome(one: SyncOutcome, other: SyncOutcome) -> SyncOutcome {
-    match (one, other) {
-        (SyncOutcome::Refused, _) | (_, SyncOutcome::Refused) => SyncOutcome::Refused,
-        (SyncOutcome::NoLeader, _) | (_, SyncOutcome::NoLeader) => SyncOutcome::NoLeader,
-        (SyncOutcome::InSync, SyncOutcome::InSync) => SyncOutcome::InSync,
-    }
-}
-
-/// Returns the service, check or node that a command registers, for log messages.
-fn describe_command(command: &Command) -> String {
-    let (Command::Register(registration) | Command::Welcome(registration)) = command else {
-        return String::new();
-    };
-    match (&registration.service, registration.checks.first()) {
-        (Some(service), _) => format!("service {}", service.id),
-        (None, Some(check)) => format!("check {}", check.id),
-        (None, None) => format!("node {}", registration.node),
-    }
-}
-
-/// Returns the name of the service that a command registers, or whose checks it registers.
-fn find_service_name(command: &Command, local: &LocalView) -> Option<String> {
-    let Command::Register(registration) = command else { return None };
-    let name = match &registration.service {
-        Some(service) => &service.name,
-        None => {
-            &local.services.get(registration.checks.first()?.service_id.as_ref()?)?.definition.name
-        }
-    };
-    Some(name.to_string())
 }
 
 /// Mixed into the agent's seed, so that sync jitter is independent of the check schedule.
