@@ -3,12 +3,11 @@
 //! The child leads its own process group. Unless it has already exited, dropping the
 //! [`RunningProgram`] kills the whole group, so that its descendants do not outlive it.
 
-use std::path::Path;
+use std::io;
 use std::process::{ExitStatus, Stdio};
-use std::{env, io};
 
+use lictor_base::platform::spawn::spawn_program;
 use lictor_config::JOIN_TOKEN_ENV_VAR;
-use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::io::AsyncReadExt;
@@ -49,8 +48,7 @@ impl RunningProgram {
         let (reader, writer) = io::pipe()?;
         let pipe = Receiver::from_owned_fd(reader.into())?;
         command.stdout(writer.try_clone()?).stderr(writer);
-        let child = command.env_remove(JOIN_TOKEN_ENV_VAR).process_group(0).spawn();
-        let child = child.map_err(|error| explain_spawn_error(command, error))?;
+        let child = spawn_program(command.env_remove(JOIN_TOKEN_ENV_VAR).process_group(0))?;
         let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         Ok(Self { child, group, pipe, is_pipe_open: true, status: None, drained: 0 })
     }
@@ -116,29 +114,6 @@ impl Drop for RunningProgram {
     fn drop(&mut self) {
         self.kill_process_group();
     }
-}
-
-/// Adds the likely cause, because the kernel reports a missing interpreter like a missing program.
-fn explain_spawn_error(command: &Command, error: io::Error) -> io::Error {
-    let program = command.as_std().get_program().to_string_lossy();
-    let cause = match error.raw_os_error().map(Errno::from_raw) {
-        Some(Errno::ENOENT) if program_exists(&program) => {
-            "it has CRLF line endings, or its interpreter is missing"
-        }
-        Some(Errno::ENOENT) if program.split(' ').next().is_some_and(program_exists) => {
-            "give each argument as a separate string"
-        }
-        Some(Errno::ENOEXEC) => "a script must begin with `#!`, without a byte order mark",
-        _ => return error,
-    };
-    io::Error::new(error.kind(), format!("{cause}: {error}"))
-}
-
-fn program_exists(program: &str) -> bool {
-    if program.contains('/') {
-        return Path::new(program).is_file();
-    }
-    env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|it| it.join(program).is_file())
 }
 
 /// Limit on the bytes read after the child exits. It exceeds the capacity of a pipe (at most 1 MiB

@@ -20,6 +20,8 @@ pub mod net;
 
 pub mod process;
 
+pub mod spawn;
+
 pub mod udp;
 
 /// Runs a system utility and returns its output, or an empty string if it cannot be started.

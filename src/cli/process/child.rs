@@ -6,6 +6,7 @@ use std::process::{ExitStatus, Stdio};
 
 use clap::{ArgAction, Args};
 use lictor_base::platform::process::shell;
+use lictor_base::platform::spawn::spawn_program;
 use nix::sys::signal::{Signal, kill, raise};
 use nix::unistd::Pid;
 use tokio::process::{Child, ChildStdin, Command};
@@ -57,7 +58,7 @@ impl ChildProcess {
     pub(crate) fn spawn(command: &mut Command, stdin: Stdio) -> Result<Self, CliError> {
         let tree = ProcessTree::new();
         let guard = ProcessGuard::spawn(&tree);
-        let started = command.env(tree::MARKER_ENV_VAR, &tree.marker).stdin(stdin).spawn();
+        let started = spawn_program(command.env(tree::MARKER_ENV_VAR, &tree.marker).stdin(stdin));
         let child = started
             .map_err(|error| CliError::Message(format!("Error starting handler: {error}")))?;
         Ok(Self { child, tree, guard })

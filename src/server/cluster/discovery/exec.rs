@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use lictor_base::platform::spawn::spawn_program;
 use lictor_config::SeedAddress;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
@@ -14,7 +15,7 @@ pub(super) async fn run(program: &str, args: &[String]) -> Result<Vec<SeedAddres
     // Standard error is discarded, because it may contain the program's credentials.
     command.env_remove(lictor_config::JOIN_TOKEN_ENV_VAR);
     command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let spawned = command.process_group(0).spawn();
+    let spawned = spawn_program(command.process_group(0));
     let mut child = spawned.map_err(|error| format!("cannot start the program: {error}"))?;
     let mut group =
         ProcessGroupGuard(child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw));
