@@ -357,11 +357,7 @@ impl<'a> ResolutionTrace<'a> {
                 remedy,
             );
         }
-        let mut remedy = kind.repair_instructions(&config, self.agent);
-        if let Some(hint) = kind.local_data_hint() {
-            remedy = format!("{hint}\n{remedy}");
-        }
-        ResolutionHop::broken(name, text, remedy)
+        ResolutionHop::broken(name, text, kind.repair_instructions(&config, self.agent))
     }
 
     /// Returns whether a resolver that reaches the agent fails because of the number of records.

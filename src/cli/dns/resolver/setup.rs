@@ -139,13 +139,14 @@ impl ResolverKind {
         format!("# {location}:\n{lines}\n{rest}")
     }
 
-    /// Returns `setup_instructions`, unless the resolver's `config` already follows them.
+    /// Returns what to change if a resolver with this `config` does not give the agent's answer.
     pub(super) fn repair_instructions(self, config: &str, agent: &AgentDns) -> String {
+        let hint = self.local_data_hint().unwrap_or_default();
         if !config.contains(&self.forwarding_config_lines(agent)) {
-            return self.setup_instructions(agent);
+            return hint + &self.setup_instructions(agent);
         }
         format!(
-            "# {} already forwards the domain.\n\
+            "{hint}# {} already forwards the domain.\n\
              # Check that the main configuration includes that file, and does not override it.\n{}",
             self.config_path(),
             self.restart_hint()
@@ -218,14 +219,14 @@ stub-zone:
     }
 
     /// Names the settings with which the resolver answers by itself, although it should forward.
-    pub(super) fn local_data_hint(self) -> Option<String> {
+    fn local_data_hint(self) -> Option<String> {
         let settings = match self {
             Self::Dnsmasq => "`address=`, `local=`, `host-record=` or `addn-hosts` entry",
             Self::Unbound => "`local-data`, `auth-zone` or non-transparent `local-zone`",
             Self::Bind => "primary zone or `response-policy`",
             Self::SystemdResolved | Self::Direct => return None,
         };
-        Some(format!("# Local data takes precedence: remove any {settings} for this name."))
+        Some(format!("# Local data takes precedence: remove any {settings} for this name.\n"))
     }
 
     pub(super) fn restart_hint(self) -> String {
