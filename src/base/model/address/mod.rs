@@ -124,14 +124,10 @@ impl Address {
                  address, or write `127.0.0.1`"
             ));
         }
-        // Other names without a dot are common, because Docker resolves those of containers.
-        let prefix = text.split_once(|it: char| it.is_ascii_digit()).map(|it| it.0);
-        if matches!(prefix, Some("eth" | "eno" | "ens" | "enp" | "wlan" | "wlp" | "bond" | "wg"))
-            && !text.contains('.')
-        {
+        if resembles_interface_name(&text) {
             return Some(format!(
                 "DNS returns `{text}` as a host name; for the address of a network interface, write \
-                 `{{{{ GetInterfaceIP \"{text}\" }}}}` in the agent's file"
+                 `\"{{{{ GetInterfaceIP \\\"{text}\\\" }}}}\"` in the agent's file"
             ));
         }
         (!text.is_empty() && !self.is_usable())
@@ -164,6 +160,21 @@ impl Address {
             Self::NonCanonicalIp(original) => Some(original.ip),
             Self::Host(_) | Self::Text(_) => None,
         }
+    }
+}
+
+/// Returns whether `text` is more likely a network interface than a host. Other names without a dot
+/// are common, because Docker resolves those of containers.
+fn resembles_interface_name(text: &str) -> bool {
+    let first_digit = text.find(|it: char| it.is_ascii_digit()).unwrap_or(text.len());
+    match text.split_at(first_digit) {
+        ("eth" | "eno" | "ens" | "enp" | "wlan" | "wlp" | "bond" | "wg", rest) => {
+            !rest.is_empty() && !rest.contains('.')
+        }
+        // Hosts may have these prefixes too, but are usually numbered from 1.
+        ("br" | "virbr" | "vmbr" | "docker" | "podman" | "tailscale" | "tun" | "en", "0")
+        | ("lo", "" | "0") => true,
+        _ => false,
     }
 }
 
