@@ -11,9 +11,9 @@ use lictor_base::model::report::severity::{
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::api::agent::{AgentHistory, AgentMember, AgentSelf};
-use crate::api::catalog::AgentService;
 use crate::api::operator::OperatorHealth;
 use crate::arguments::suggest_similar_name;
+use crate::client::endpoint::percent_encode;
 use crate::client::{AgentClient, ApiRequest, decode_json};
 use crate::discovery::status::ERROR_CONTEXT;
 use crate::discovery::status::report::StatusData;
@@ -62,10 +62,8 @@ pub(super) fn explain_unknown_service(
     name: &str,
 ) -> Result<CliError, CliError> {
     let text = format!("Unknown service {name:?}");
-    let local: BTreeMap<String, AgentService> =
-        client.try_fetch_json(&get("/v1/agent/services")).unwrap_or_default();
-    if let Some(instance) = local.get(name).filter(|it| it.service != name) {
-        let hint = format!("that is the ID of an instance of {:?}", instance.service);
+    if let Some(service) = find_service_of_instance(client, name) {
+        let hint = format!("that is the ID of an instance of {service:?}");
         return Ok(CliError::with_hint(text, hint));
     }
     let services: BTreeMap<String, Option<IgnoredAny>> =
@@ -77,6 +75,19 @@ pub(super) fn explain_unknown_service(
     let hint = "`lictor catalog services` lists the names that you may read; a new file needs \
                 `lictor reload` on its machine";
     Ok(CliError::with_hint(text, hint))
+}
+
+/// Returns the name of a service that has an instance with this ID on any node.
+fn find_service_of_instance(client: &AgentClient, id: &str) -> Option<String> {
+    let filter = Some(format!("ServiceID == {id:?}"));
+    let request = get("/v1/catalog/services").with_param("filter", filter.clone());
+    let services: BTreeMap<String, IgnoredAny> = client.try_fetch_json(&request)?;
+    let service = services.into_keys().find(|it| it != id)?;
+    // Consul 1.8 ignores the filter of the list, but applies that of a single service.
+    let path = format!("/v1/catalog/service/{}", percent_encode(&service));
+    let instances: Vec<IgnoredAny> =
+        client.try_fetch_json(&get(&path).with_param("filter", filter))?;
+    (!instances.is_empty()).then_some(service)
 }
 
 /// Fetches the flapping checks and overdue renewals, for a server that computes no summary.
