@@ -118,7 +118,7 @@ impl Address {
     #[must_use]
     pub fn dns_warning(&self) -> Option<String> {
         let text = self.to_string();
-        if text.eq_ignore_ascii_case("localhost") {
+        if text.eq_ignore_ascii_case("localhost") || text == "lo" {
             return Some(format!(
                 "DNS returns `{text}` as a CNAME, which many resolvers do not follow; omit the \
                  address, or write `127.0.0.1`"
@@ -172,8 +172,7 @@ fn resembles_interface_name(text: &str) -> bool {
             !rest.is_empty() && !rest.contains('.')
         }
         // Hosts may have these prefixes too, but are usually numbered from 1.
-        ("br" | "virbr" | "vmbr" | "docker" | "podman" | "tailscale" | "tun" | "en", "0")
-        | ("lo", "" | "0") => true,
+        ("br" | "virbr" | "vmbr" | "docker" | "podman" | "tailscale" | "tun" | "en", "0") => true,
         _ => false,
     }
 }
