@@ -81,7 +81,7 @@ pub(super) fn explain_unknown_service(
 fn find_service_of_instance(client: &AgentClient, id: &str) -> Option<String> {
     let filter = Some(format!("ServiceID == {id:?}"));
     let request = get("/v1/catalog/services").with_param("filter", filter.clone());
-    let services: BTreeMap<String, IgnoredAny> = client.try_fetch_json(&request)?;
+    let services: BTreeMap<String, Option<IgnoredAny>> = client.try_fetch_json(&request)?;
     let service = services.into_keys().find(|it| it != id)?;
     // Consul 1.8 ignores the filter of the list, but applies that of a single service.
     let path = format!("/v1/catalog/service/{}", percent_encode(&service));
