@@ -6,20 +6,15 @@
 use std::io;
 use std::process::{ExitStatus, Stdio};
 
-use lictor_base::platform::spawn::spawn_program;
+use lictor_base::platform::spawn::ProcessGroup;
 use lictor_config::JOIN_TOKEN_ENV_VAR;
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::process::{ChildStdin, Command};
 
 /// A child process that is running, or has exited and may have unread output.
 pub(crate) struct RunningProgram {
-    child: Child,
-    /// The process group ID. `None` once the child has been reaped, because the ID may then be
-    /// reused.
-    group: Option<Pid>,
+    group: ProcessGroup,
     /// The child's combined stdout and stderr.
     pipe: Receiver,
     is_pipe_open: bool,
@@ -48,13 +43,12 @@ impl RunningProgram {
         let (reader, writer) = io::pipe()?;
         let pipe = Receiver::from_owned_fd(reader.into())?;
         command.stdout(writer.try_clone()?).stderr(writer);
-        let child = spawn_program(command.env_remove(JOIN_TOKEN_ENV_VAR).process_group(0))?;
-        let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
-        Ok(Self { child, group, pipe, is_pipe_open: true, status: None, drained: 0 })
+        let group = ProcessGroup::spawn(command.env_remove(JOIN_TOKEN_ENV_VAR))?;
+        Ok(Self { group, pipe, is_pipe_open: true, status: None, drained: 0 })
     }
 
     pub(crate) fn take_stdin(&mut self) -> Option<ChildStdin> {
-        self.child.stdin.take()
+        self.group.leader.stdin.take()
     }
 
     /// Waits until the program writes output or exits. This method is cancel safe.
@@ -73,10 +67,7 @@ impl RunningProgram {
                     0 => self.is_pipe_open = false,
                     count => return Ok(ProgramEvent::Output(count)),
                 },
-                status = self.child.wait() => {
-                    self.group = None;
-                    self.status = Some(status?);
-                }
+                status = self.group.leader.wait() => self.status = Some(status?),
             }
         };
         // The program has exited. Read its remaining output without blocking and up to a limit,
@@ -95,24 +86,9 @@ impl RunningProgram {
 
     /// Kills the process group, and waits for the child to exit.
     pub(crate) async fn kill(&mut self) {
-        self.kill_process_group();
+        self.group.kill();
         // SIGKILL cannot be ignored, so this wait only reaps the child.
-        if self.child.wait().await.is_ok() {
-            self.group = None;
-        }
-    }
-
-    fn kill_process_group(&self) {
-        if let Some(group) = self.group {
-            // `killpg` fails only if the whole group has already exited.
-            let _ = killpg(group, Signal::SIGKILL);
-        }
-    }
-}
-
-impl Drop for RunningProgram {
-    fn drop(&mut self) {
-        self.kill_process_group();
+        let _ = self.group.leader.wait().await;
     }
 }
 

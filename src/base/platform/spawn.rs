@@ -1,9 +1,12 @@
-//! Starts a user's program, and explains why the kernel cannot run it.
+//! Starts a user's program, optionally in its own process group, and explains why the kernel cannot
+//! run it.
 
 use std::path::Path;
 use std::{env, io};
 
 use nix::errno::Errno;
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 
 /// Spawns `command`.
@@ -12,6 +15,38 @@ use tokio::process::{Child, Command};
 /// Returns the system's error, preceded by its likely cause if that is a common mistake.
 pub fn spawn_program(command: &mut Command) -> io::Result<Child> {
     command.spawn().map_err(|error| explain_spawn_error(command, error))
+}
+
+/// A program and its descendants. Dropping it kills all of them, unless the program has been reaped.
+#[derive(Debug)]
+pub struct ProcessGroup {
+    /// The program, whose process ID is also the ID of the group.
+    pub leader: Child,
+}
+
+impl ProcessGroup {
+    /// Spawns `command` as the leader of a new process group.
+    ///
+    /// # Errors
+    /// Returns the error of [`spawn_program`].
+    pub fn spawn(command: &mut Command) -> io::Result<Self> {
+        spawn_program(command.process_group(0)).map(|leader| Self { leader })
+    }
+
+    /// Sends SIGKILL to the group. Does nothing once the leader has been reaped, because its ID may
+    /// then be reused.
+    pub fn kill(&self) {
+        if let Some(id) = self.leader.id().and_then(|id| i32::try_from(id).ok()) {
+            // `killpg` fails only if the whole group has already exited.
+            let _ = killpg(Pid::from_raw(id), Signal::SIGKILL);
+        }
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        self.kill();
+    }
 }
 
 /// Adds the likely cause, because the kernel reports a missing interpreter like a missing program.

@@ -2,10 +2,8 @@
 
 use std::process::Stdio;
 
-use lictor_base::platform::spawn::spawn_program;
+use lictor_base::platform::spawn::ProcessGroup;
 use lictor_config::SeedAddress;
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
@@ -15,20 +13,17 @@ pub(super) async fn run(program: &str, args: &[String]) -> Result<Vec<SeedAddres
     // Standard error is discarded, because it may contain the program's credentials.
     command.env_remove(lictor_config::JOIN_TOKEN_ENV_VAR);
     command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let spawned = spawn_program(command.process_group(0));
-    let mut child = spawned.map_err(|error| format!("cannot start the program: {error}"))?;
-    let mut group =
-        ProcessGroupGuard(child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw));
+    let spawned = ProcessGroup::spawn(&mut command);
+    let mut group = spawned.map_err(|error| format!("cannot start the program: {error}"))?;
     let mut output = Vec::new();
-    if let Some(stdout) = child.stdout.take() {
+    if let Some(stdout) = group.leader.stdout.take() {
         let read = stdout.take(OUTPUT_BYTES_MAX + 1).read_to_end(&mut output).await;
         let length = read.map_err(|error| format!("cannot read the output: {error}"))?;
         if OUTPUT_BYTES_MAX < length as u64 {
             return Err(format!("the program printed more than {OUTPUT_BYTES_MAX} bytes"));
         }
     }
-    let status = child.wait().await;
-    group.disarm();
+    let status = group.leader.wait().await;
     let status = status.map_err(|error| format!("cannot wait for the program: {error}"))?;
     if !status.success() {
         return Err(format!("the program failed ({status})"));
@@ -40,25 +35,6 @@ pub(super) async fn run(program: &str, args: &[String]) -> Result<Vec<SeedAddres
         })
     });
     seeds.collect()
-}
-
-/// Kills a process group on drop.
-struct ProcessGroupGuard(Option<Pid>);
-
-impl ProcessGroupGuard {
-    /// Call this once the leader has been reaped, because its ID may then be reused.
-    fn disarm(&mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for ProcessGroupGuard {
-    fn drop(&mut self) {
-        if let Some(group) = self.0 {
-            // `killpg` fails only if the whole group has already exited.
-            let _ = killpg(group, Signal::SIGKILL);
-        }
-    }
 }
 
 const OUTPUT_BYTES_MAX: u64 = 64 * 1024;
