@@ -141,7 +141,7 @@ impl ResolverKind {
 
     /// Returns what to change if a resolver with this `config` does not give the agent's answer.
     pub(super) fn repair_instructions(self, config: &str, agent: &AgentDns) -> String {
-        let hint = self.local_data_hint().unwrap_or_default();
+        let hint = self.local_data_hint();
         if !config.contains(&self.forwarding_config_lines(agent)) {
             return hint + &self.setup_instructions(agent);
         }
@@ -219,14 +219,14 @@ stub-zone:
     }
 
     /// Names the settings with which the resolver answers by itself, although it should forward.
-    fn local_data_hint(self) -> Option<String> {
+    fn local_data_hint(self) -> String {
         let settings = match self {
             Self::Dnsmasq => "`address=`, `local=`, `host-record=` or `addn-hosts` entry",
             Self::Unbound => "`local-data`, `auth-zone` or non-transparent `local-zone`",
             Self::Bind => "primary zone or `response-policy`",
-            Self::SystemdResolved | Self::Direct => return None,
+            Self::SystemdResolved | Self::Direct => return String::new(),
         };
-        Some(format!("# Local data takes precedence: remove any {settings} for this name.\n"))
+        format!("# Local data takes precedence: remove any {settings} for this name.\n")
     }
 
     pub(super) fn restart_hint(self) -> String {
