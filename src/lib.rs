@@ -37,7 +37,7 @@
 //! | authorizing a write | `state/catalog/authorize` has the rules; `cluster/raft/node/gate.rs` applies them on the leader; `agent/task/authorize.rs` checks changes to an agent's own definitions |
 //! | blocking queries | `api/read/blocking.rs`, `state/publish/wait` |
 //! | running health checks | `agent/schedule`, `agent/probe` |
-//! | sending check results to the catalog | `agent/sync` computes the difference; `agent/sync/task.rs` proposes it |
+//! | sending check results to the catalog | `agent/sync` computes the difference; `agent/sync/propose.rs` proposes it |
 //! | forwarding a write to the leader | `cluster/raft/node/propose.rs`, `cluster/raft/node/leader_request.rs`; `state/cluster/attempt.rs` decides on retries |
 //! | detecting a dead agent | `cluster/gossip/membership/failure.rs` accuses it, and `cluster/leader/liveness` confirms the failure; `cluster/leader/reconcile` removes it from DNS and `cluster/leader/servers` from Raft; `cluster/raft/node/failover.rs` starts an election if it was the leader |
 //! | a client agent's catalog cache | `dns/responder/remote.rs`, `cluster/remote/cache.rs`, `cluster/remote/subscription.rs`; for outages, `cluster/remote/prefetch` |
