@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::time::GoDuration;
+use lictor_base::platform::spawn::explain_failed_script;
 use tokio::time::timeout;
 
 use crate::probe::ProbeResult;
@@ -19,10 +20,15 @@ pub(super) async fn run(
     output_bytes_max: usize,
 ) -> ProbeResult {
     match run_program_with_timeout(args, time_limit, output_bytes_max).await {
-        Ok(ProgramExit { status, tail }) => ProbeResult {
-            status: status_from_exit(status),
-            output: tail.text_with_truncation_message(),
-        },
+        Ok(ProgramExit { status, tail }) => {
+            let mut output = tail.text_with_truncation_message();
+            if !status.success()
+                && let Some(cause) = args.first().and_then(|it| explain_failed_script(it))
+            {
+                output = format!("{cause}: {output}");
+            }
+            ProbeResult { status: status_from_exit(status), output }
+        }
         Err(ProgramError::Failed(error)) => ProbeResult::critical(error),
         Err(ProgramError::TimedOut(tail)) => build_timeout_result(time_limit, &tail),
     }

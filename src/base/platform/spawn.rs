@@ -1,7 +1,7 @@
-//! Starts a user's program, optionally in its own process group, and explains why the kernel cannot
-//! run it.
+//! Starts a user's program, optionally in its own process group, and explains why it cannot run.
 
-use std::path::Path;
+use std::io::Read as _;
+use std::path::PathBuf;
 use std::{env, io};
 
 use nix::errno::Errno;
@@ -53,10 +53,10 @@ impl Drop for ProcessGroup {
 fn explain_spawn_error(command: &Command, error: io::Error) -> io::Error {
     let program = command.as_std().get_program().to_string_lossy();
     let cause = match error.raw_os_error().map(Errno::from_raw) {
-        Some(Errno::ENOENT) if program_exists(&program) => {
+        Some(Errno::ENOENT) if find_program(&program).is_some() => {
             "it has CRLF line endings, or its interpreter is missing"
         }
-        Some(Errno::ENOENT) if program.split(' ').next().is_some_and(program_exists) => {
+        Some(Errno::ENOENT) if program.split(' ').next().and_then(find_program).is_some() => {
             "give each argument as a separate string"
         }
         Some(Errno::ENOEXEC) => "a script must begin with `#!`, without a byte order mark",
@@ -65,9 +65,25 @@ fn explain_spawn_error(command: &Command, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{cause}: {error}"))
 }
 
-fn program_exists(program: &str) -> bool {
+/// Returns why a script that has started and failed cannot work, if its `#!` line shows that.
+///
+/// The kernel passes the CR of a CRLF to the interpreter as part of its argument. Shells and `env`
+/// then fail with obscure messages, whereas others, such as Perl, ignore it.
+#[must_use]
+pub fn explain_failed_script(program: &str) -> Option<&'static str> {
+    // The kernel reads no more than this.
+    let mut head = [0; 256];
+    let length = fs_err::File::open(find_program(program)?).ok()?.read(&mut head).ok()?;
+    let head = String::from_utf8_lossy(head.get(..length)?);
+    let (line, _) = head.strip_prefix("#!")?.split_once('\n')?;
+    let interpreter = line.strip_suffix('\r')?.split_whitespace().next()?;
+    (interpreter.ends_with("sh") || interpreter.ends_with("/env"))
+        .then_some("the script has CRLF line endings")
+}
+
+fn find_program(program: &str) -> Option<PathBuf> {
     if program.contains('/') {
-        return Path::new(program).is_file();
+        return Some(PathBuf::from(program)).filter(|it| it.is_file());
     }
-    env::split_paths(&env::var_os("PATH").unwrap_or_default()).any(|it| it.join(program).is_file())
+    env::split_paths(&env::var_os("PATH")?).map(|it| it.join(program)).find(|it| it.is_file())
 }

@@ -419,6 +419,8 @@ async fn a_program_that_cannot_start_names_the_cause() {
     let path = directory.path().join("check").display().to_string();
     for (text, program, cause) in [
         (r"#!/bin/sh\r\n", &*path, "CRLF line endings"),
+        (r"#!/bin/sh -e\r\n", &path, "CRLF line endings"),
+        (r"#!/usr/bin/env sh\r\n", &path, "CRLF line endings"),
         (r"#!/bin/nonesuch\n", &path, "its interpreter is missing"),
         (r"\357\273\277#!/bin/sh\n", &path, "without a byte order mark"),
         ("", "/bin/sh -c true", "each argument as a separate string"),

@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use lictor_base::platform::spawn::ProcessGroup;
+use lictor_base::platform::spawn::{ProcessGroup, explain_failed_script};
 use lictor_config::SeedAddress;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
@@ -26,7 +26,8 @@ pub(super) async fn run(program: &str, args: &[String]) -> Result<Vec<SeedAddres
     let status = group.leader.wait().await;
     let status = status.map_err(|error| format!("cannot wait for the program: {error}"))?;
     if !status.success() {
-        return Err(format!("the program failed ({status})"));
+        let cause = explain_failed_script(program).unwrap_or("the program failed");
+        return Err(format!("{cause} ({status})"));
     }
     let output = String::from_utf8_lossy(&output);
     let seeds = output.split_whitespace().enumerate().map(|(index, word)| {

@@ -175,6 +175,17 @@ mod tests {
         assert_eq!(discovery.errors(), ["`exec=sh`: the program failed (exit status: 1)"]);
     }
 
+    #[tokio::test]
+    async fn a_script_with_crlf_line_endings_names_the_cause() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("seeds").display().to_string();
+        // If this process wrote the file, another test's child could inherit it and cause ETXTBSY.
+        let write = format!(r"printf '#!/usr/bin/env sh\r\n' >'{path}'; chmod +x '{path}'");
+        exec::run("sh", &["-c".to_owned(), write]).await.unwrap();
+        let error = exec::run(&path, &[]).await.unwrap_err();
+        assert_eq!(error, "the script has CRLF line endings (exit status: 127)");
+    }
+
     #[test]
     fn interval_doubles_up_to_the_retry_interval() {
         let intervals = |min, jitter| {
