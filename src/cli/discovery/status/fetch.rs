@@ -62,8 +62,10 @@ pub(super) fn explain_unknown_service(
     name: &str,
 ) -> Result<CliError, CliError> {
     let text = format!("Unknown service {name:?}");
-    if let Some(service) = find_service_of_instance(client, name) {
-        let hint = format!("that is the ID of an instance of {service:?}");
+    let owners = find_services_of_instance(client, name);
+    if !owners.is_empty() {
+        let owners: Vec<_> = owners.iter().map(|it| format!("{it:?}")).collect();
+        let hint = format!("that is the ID of an instance of {}", owners.join(" and of "));
         return Ok(CliError::with_hint(text, hint));
     }
     let services: BTreeMap<String, Option<IgnoredAny>> =
@@ -77,17 +79,20 @@ pub(super) fn explain_unknown_service(
     Ok(CliError::with_hint(text, hint))
 }
 
-/// Returns the name of a service that has an instance with this ID on any node.
-fn find_service_of_instance(client: &AgentClient, id: &str) -> Option<String> {
+/// Returns the services that have a readable instance with this ID, which is unique only per node.
+fn find_services_of_instance(client: &AgentClient, id: &str) -> Vec<String> {
+    const CANDIDATES_MAX: usize = 5;
     let filter = Some(format!("ServiceID == {id:?}"));
     let request = get("/v1/catalog/services").with_param("filter", filter.clone());
-    let services: BTreeMap<String, Option<IgnoredAny>> = client.try_fetch_json(&request)?;
-    let service = services.into_keys().find(|it| it != id)?;
-    // Consul 1.8 ignores the filter of the list, but applies that of a single service.
-    let path = format!("/v1/catalog/service/{}", percent_encode(&service));
-    let instances: Vec<IgnoredAny> =
-        client.try_fetch_json(&get(&path).with_param("filter", filter))?;
-    (!instances.is_empty()).then_some(service)
+    let services: BTreeMap<String, Option<IgnoredAny>> =
+        client.try_fetch_json(&request).unwrap_or_default();
+    // The list also covers nodes that the token cannot read, and Consul 1.8 ignores its filter.
+    let has_instance = |service: &String| {
+        let path = format!("/v1/catalog/service/{}", percent_encode(service));
+        let request = get(&path).with_param("filter", filter.clone());
+        client.try_fetch_json(&request).is_some_and(|it: Vec<IgnoredAny>| !it.is_empty())
+    };
+    services.into_keys().filter(|it| it != id).take(CANDIDATES_MAX).filter(has_instance).collect()
 }
 
 /// Fetches the flapping checks and overdue renewals, for a server that computes no summary.
