@@ -25,6 +25,8 @@ from isolation import Network, isolate
 from servers import LICTOR, Cluster, NotReady, Server, wait_until
 
 KILLED_MAX, CUT_MAX, AGREE_MAX = 5, 6, 5  # Seconds.
+# For this many seconds after an outage, a client agent ignores new node failures (src/manual/dns-names.md).
+OUTAGE_GRACE = 10
 
 
 def ask(agent, name, timeout=2):
@@ -164,6 +166,7 @@ def torment(options, cluster, agents, network):
                 fault()
                 if trial.wait_until_all_agree() > AGREE_MAX:
                     raise NotReady(f"after {fault.__name__}, agents differ for more than {AGREE_MAX} s")
+            time.sleep(OUTAGE_GRACE)
     finally:
         for watch in trial.watches:
             watch.stop()
