@@ -1,4 +1,4 @@
-//! Runs the Python programs in `tests/cluster`, which stress clusters of real servers.
+//! Runs the Python tests in `tests/cluster`. Other modules also use its helpers.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -32,5 +32,7 @@ pub(crate) fn run_python_with(python: PathBuf, dir: &str, args: &[&str]) {
     command.current_dir(repository_root().join(dir)).env("LICTOR", env!("CARGO_BIN_EXE_lictor"));
     let output = command.args(args).output().unwrap();
     let combined_output = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&combined_output));
+    let text = String::from_utf8_lossy(&combined_output);
+    // Before Python 3.12, unittest succeeds if it finds no test.
+    assert!(output.status.success() && !text.contains("\nRan 0 tests"), "{text}");
 }
