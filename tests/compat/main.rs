@@ -36,15 +36,17 @@
 //! - `dnssec`: signed zones, with BIND's tools and a validating unbound.
 //! - `lookups`: real DNS clients, directly and behind resolvers, against every shape of service.
 //! - `applications`: that the manual's recipes lose no request in a deploy or after a crash.
-//! - `cluster`: the programs in `tests/cluster`.
+//! - `cluster`, `faults`: the programs in `tests/cluster`, and `tests/fuzz/mangled.py`.
+//! - `ci`: how `.ci/run` selects, counts and resumes its parts.
 //! - `containers`: the tests in `tests/containers`, with Docker and Podman. They need root.
 //! - `page`: the web UI in a browser.
 //! - `prometheus`: that the alerts in the manual fire.
 //! - `disk`, `power`, `open_files`, `operations` and `tests/compat/files`: the agent alone. They
 //!   are here because they need a mount namespace, or programs other than `sh` and coreutils.
 //!
-//! A test fails if its program is missing; `.ci/run` installs them all. The tests that need root
-//! or Kubernetes run only with `--include-ignored`. `UPDATE_EXPECT=1` rewrites the transcripts.
+//! A test fails if its program is missing; `.ci/run SLICE` installs those of a slice. The tests
+//! that need root or Kubernetes run only with `--include-ignored`. `UPDATE_EXPECT=1` rewrites the
+//! transcripts.
 
 #![allow(
     clippy::unwrap_used,
@@ -83,6 +85,10 @@ mod resolver;
 mod snippets;
 
 mod cluster;
+
+mod faults;
+
+mod ci;
 
 mod containers;
 
