@@ -75,7 +75,9 @@ fn documented_configs_are_valid() {
 #[test]
 fn relative_links_resolve() {
     let mut errors = Vec::new();
-    for (page, text) in manual_pages() {
+    let map = repository_root().join("tests/README.md");
+    let map = (map.clone(), fs::read_to_string(map).unwrap());
+    for (page, text) in manual_pages().into_iter().chain([map]) {
         let links = text.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
         for (link, _) in links.filter(|(link, _)| !link.contains("://")) {
             let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
