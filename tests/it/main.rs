@@ -91,6 +91,7 @@ mod secrets;
 
 mod past_bugs;
 mod release_files;
+mod runners;
 mod tidy;
 
 mod recipes;
