@@ -13,13 +13,14 @@ SCRIPTS = [
     ".ci/cross", ".ci/install", ".ci/lint", ".dist/build", "bin/cargo", "bin/dpkg", "bin/sudo", "tests/package/archive",
     "tests/package/docker-hosts", "tests/package/run", "tests/past-bugs/run", "tests/previous-release/run",
 ]
-# FAILING and EMPTY are patterns for the command lines that fail, and for those that select no test.
+# FAILING, HANGING and EMPTY are patterns for the command lines that fail, that hang, and that select no test.
 SUBSTITUTE = """#!/usr/bin/env bash
 line="${0#"$PWD/"} $*"
 echo "${line#bin/}" >>"$CALLS"
-[[ $line != *${FAILING:-none}* ]] || exit 1
+[[ $line != *${FAILING:-no pattern}* ]] || { echo "$line has failed"; exit 1; }
+[[ $line != *${HANGING:-no pattern}* ]] || { echo hanging; sleep 150; }
 case $line in
-  *${EMPTY:-none}*) echo "test result: ok. 0 passed; 0 failed; 0 ignored" ;;
+  *${EMPTY:-no pattern}*) echo "test result: ok. 0 passed; 0 failed; 0 ignored" ;;
   *cargo\\ test* | *cargo\\ sim* | *previous-release*) echo "test result: ok. 2 passed; 0 failed; 1 ignored" ;;
 esac
 """
@@ -29,9 +30,12 @@ class Run(unittest.TestCase):
     def setUp(self):
         self.directory = Path(self.enterContext(tempfile.TemporaryDirectory())).resolve()
         self.checkout, self.calls = self.directory / "checkout", self.directory / "calls"
-        for path in (self.checkout / it for it in SCRIPTS):
+        # At a low priority, the script would wait for the other tests.
+        scripts = dict.fromkeys(SCRIPTS, SUBSTITUTE) | {"bin/nice": '#!/bin/sh\nshift 2\nexec "$@"\n'}
+        for name, text in scripts.items():
+            path = self.checkout / name
             path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_text(SUBSTITUTE)
+            path.write_text(text)
             path.chmod(0o755)
         for name in ".ci/run", ".ci/part", ".gitignore":
             shutil.copy(ROOT / name, self.checkout / name)
@@ -47,14 +51,18 @@ class Run(unittest.TestCase):
         self.git("add .")
         self.git("commit --allow-empty -m change")
 
-    def run_script(self, words, status=0, **variables):
+    def start_script(self, words, **variables):
         self.calls.write_text("")
         variables |= {"PATH": f"{self.checkout}/bin:{os.environ['PATH']}", "CALLS": str(self.calls),
                       "XDG_CACHE_HOME": str(self.directory / "cache")}
-        result = subprocess.run(words.split(), cwd=self.checkout, env=variables, text=True, check=False,
+        return subprocess.Popen(words.split(), cwd=self.checkout, env=variables, text=True,
                                 stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
-        self.assertEqual(result.returncode, status, result.stdout)
-        return result.stdout
+
+    def run_script(self, words, status=0, **variables):
+        process = self.start_script(words, **variables)
+        output, _ = process.communicate()
+        self.assertEqual(process.returncode, status, output)
+        return output
 
     def test_gate_runs_and_installs_one_slice_that_depends_on_the_commit(self):
         selected = set()
@@ -74,6 +82,18 @@ class Run(unittest.TestCase):
         self.assertEqual(list_parts(self.run_script(".ci/run", 1, FAILING="--all-targets"), "FAILED"), {"lint"})
         self.assertRegex(self.run_script(".ci/run", 1, FAILING=f"install {name}"), f"install-{name} +FAILED")
 
+    def test_gate_prints_the_output_of_the_background_after_another_failure(self):
+        name = re.search(r"^slice: (.*)", self.run_script(".ci/run"), re.M)[1]
+        output = self.run_script(".ci/run", 1, FAILING=f"@(install {name}|cargo test)")
+        self.assertIn(f"install {name} has failed", output)
+
+    def test_termination_ends_the_running_part(self):
+        process = self.start_script(".ci/run slow", HANGING="cargo test")
+        self.assertIn("hanging\n", process.stdout)
+        process.terminate()
+        # The output ends only when every process has closed it.
+        self.assertIn("total: 0 passed", process.communicate(timeout=120)[0])
+
     def test_output_ends_with_the_count(self):
         output = self.run_script(".ci/run sim sim-scripts")
         self.assertEqual(output.splitlines()[-1], "total: 4 passed, 0 failed, 2 skipped")
@@ -91,11 +111,11 @@ class Run(unittest.TestCase):
 
     def test_release_check_repeats_only_the_parts_that_have_not_passed_at_this_commit(self):
         parts = {name for group in self.groups.values() for name in group}
-        output = self.run_script(".ci/run release", 1, FAILING="macos")
+        output = self.run_script(".ci/run release", 1, FAILING="@(macos|install package)")
         self.assertEqual(list_parts(output, "FAILED"), {"compile"})
-        self.assertEqual(list_parts(output, "passed"), parts - {"compile"})
+        self.assertEqual(list_parts(output, "passed"), parts - {"compile", "package"})
         resumed = self.run_script(".ci/run release")
-        self.assertEqual(list_parts(resumed, "passed"), {"compile"})
+        self.assertEqual(list_parts(resumed, "passed"), {"compile", "package"})
         self.assertEqual(list_parts(self.run_script(".ci/run release"), "passed"), set())
         self.commit()
         whole = self.run_script(".ci/run release")
