@@ -33,6 +33,9 @@ pub(crate) fn run_python_with(python: PathBuf, dir: &str, args: &[&str]) {
     let output = command.args(args).output().unwrap();
     let combined_output = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&combined_output);
-    // Before Python 3.12, unittest succeeds if it finds no test.
-    assert!(output.status.success() && !text.contains("\nRan 0 tests"), "{text}");
+    assert!(output.status.success(), "{text}");
+    // A file succeeds if it lacks `unittest.main()`, or, before Python 3.12, if it has no test.
+    if args.iter().any(|arg| arg.starts_with("test_")) {
+        assert!(text.contains("\nRan ") && !text.contains("\nRan 0 "), "no test ran: {text}");
+    }
 }

@@ -38,10 +38,12 @@ IMAGE = "localhost/busybox"
 HTTPD = "httpd -f -p 80 -h /www"
 
 
-def main(*parallel_classes):
-    """Runs the program's tests. Without arguments, each of `parallel_classes` runs in a process of its own."""
-    if parallel_classes and len(sys.argv) == 1:
-        processes = [subprocess.Popen([sys.executable, sys.argv[0], cls.__name__]) for cls in parallel_classes]
+def main(is_parallel=False):
+    """Runs the program's tests. With `is_parallel` and without arguments, each class runs in its own process."""
+    if is_parallel and len(sys.argv) == 1:
+        suites = unittest.defaultTestLoader.loadTestsFromModule(sys.modules["__main__"])
+        classes = {type(test).__name__ for suite in suites for test in suite}
+        processes = [subprocess.Popen([sys.executable, sys.argv[0], name]) for name in classes]
         exit_codes = [process.wait() for process in processes]
         sys.exit(int(any(exit_codes)))
     isolate()

@@ -333,4 +333,4 @@ class WithPodman(Registration, engines.EngineTest):
 
 
 if __name__ == "__main__":
-    engines.main(WithDocker, WithPodman)
+    engines.main(is_parallel=True)

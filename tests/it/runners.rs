@@ -1,6 +1,6 @@
-//! Checks that CI runs every test script, and that `tests/README.md` is complete.
+//! Checks that CI runs every test file, and that `tests/README.md` is complete.
 //!
-//! Cargo finds every Rust test by itself, but a script runs only if a runner names it.
+//! A script runs only if a runner names it, and a Rust file only if a `mod` item declares it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,10 +11,10 @@ use regex::Regex;
 use crate::transcript::repository_root;
 
 #[test]
-fn every_test_script_has_a_runner() {
+fn every_test_file_has_a_runner() {
     let mut files = BTreeMap::new();
     read_files(&repository_root().join("tests"), &mut files);
-    files.insert(".ci/part".to_owned(), read(".ci/part"));
+    read_files(&repository_root().join(".ci"), &mut files);
     let expected: Vec<&str> = SCRIPTS_WITHOUT_RUNNER.iter().map(|(path, _)| *path).collect();
     assert_eq!(
         find_unrun_tests(&files),
@@ -24,14 +24,19 @@ fn every_test_script_has_a_runner() {
 }
 
 #[test]
-fn script_or_class_without_a_runner_is_reported() {
+fn file_or_class_without_a_runner_is_reported() {
     let classes = "class A(B):\n    def test_a(self):\nclass C(B):\n    def test_c(self):\n";
     let files = [
         ("tests/compat/x.rs", r#"run("tests/x", ["test_whole.py", "test_classes.py", "A"])"#),
         ("tests/x/test_whole.py", "class D(B):\n    def test_d(self):\n"),
         ("tests/x/test_classes.py", classes),
         ("tests/x/test_who.py", "    def test_e(self):\n"),
-        ("tests/x/helper.py", "def help():\n"),
+        ("tests/x/helper.py", "import used\n"),
+        ("tests/x/used.py", "def help():\n"),
+        ("tests/compat/main.rs", "// tests/y/run\nmod declared;\n// mod new;\n"),
+        ("tests/compat/declared/mod.rs", "#[test]\n"),
+        ("tests/compat/new.rs", "#[test]\n"),
+        ("tests/declared.rs", "#[test]\n"),
         ("tests/y/test_whole.py", "    def test_f(self):\n"),
         ("tests/y/run", "#!/bin/sh\n"),
     ];
@@ -39,6 +44,9 @@ fn script_or_class_without_a_runner_is_reported() {
     assert_eq!(
         find_unrun_tests(&files),
         [
+            "tests/compat/new.rs",
+            "tests/declared.rs",
+            "tests/x/helper.py",
             "tests/x/test_classes.py: C.test_c",
             "tests/x/test_who.py",
             "tests/y/run",
@@ -64,28 +72,73 @@ fn map_names_every_directory_and_every_part() {
     assert!(rows.is_empty(), "tests/README.md lacks these rows: {rows:?}");
 }
 
-/// Returns the scripts that no runner names, and the tests that a script's runner does not select.
+/// Returns the files that nothing runs, and the tests that a script's runner does not select.
 fn find_unrun_tests(files: &BTreeMap<String, String>) -> Vec<String> {
-    let runners: Vec<&String> =
-        files.iter().filter(|(path, _)| is_runner(path)).map(|(_, text)| text).collect();
+    let code: Vec<_> = files.iter().map(|(path, text)| (path, remove_comments(text))).collect();
     let mut unrun = Vec::new();
-    for (path, script) in files.iter().filter(|(path, text)| is_test_script(path, text)) {
-        let (directory, name) = path.rsplit_once('/').unwrap();
-        let module = name.trim_end_matches(".py");
-        let is_discovered = DISCOVERED.contains(&directory) && name.starts_with("test_");
-        let runner = runners.iter().find(|runner| {
-            let is_quoted = |end| runner.contains(&format!("\"{module}{end}"));
-            let is_named = is_discovered || is_quoted('"') || is_quoted('.');
-            runner.contains(path) || (is_named && runner.contains(&format!("\"{directory}\"")))
-        });
-        match runner {
-            Some(runner) => {
-                unrun.extend(find_unselected(script, runner).map(|it| format!("{path}: {it}")));
+    for (path, text) in files {
+        let Some(role) = FileRole::of(path, text) else { continue };
+        let mut others = code.iter().filter(|(other, _)| *other != path);
+        match others.find(|(other, code)| role.is_used_by(path, other, code)) {
+            Some((_, runner)) if role == FileRole::Program => {
+                unrun.extend(find_unselected(text, runner).map(|it| format!("{path}: {it}")));
             }
+            Some(_) => {}
             None => unrun.push(path.clone()),
         }
     }
     unrun
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum FileRole {
+    /// A script that a runner must name.
+    Program,
+    /// A Python file that another file must import or name.
+    PythonModule,
+    /// A file with Rust tests, which Cargo compiles only if a `mod` item declares it.
+    RustModule,
+}
+
+impl FileRole {
+    fn of(path: &str, text: &str) -> Option<Self> {
+        let has_extension = |wanted| Path::new(path).extension().is_some_and(|it| it == wanted);
+        let has_tests = path.contains("/test_") || text.contains("def test_");
+        let is_python_program = has_extension("py") && (has_tests || text.contains("__main__"));
+        if DIRECTORIES_WITHOUT_TESTS.iter().any(|directory| path.contains(directory)) {
+            None
+        } else if has_extension("rs") {
+            (text.contains("#[test]") && !path.ends_with("/main.rs")).then_some(Self::RustModule)
+        } else if is_python_program || text.starts_with("#!") {
+            path.starts_with("tests/").then_some(Self::Program)
+        } else {
+            has_extension("py").then_some(Self::PythonModule)
+        }
+    }
+
+    /// Returns whether the file `user`, which contains `code`, uses the file at `path`.
+    fn is_used_by(self, path: &str, user: &str, code: &str) -> bool {
+        let path = path.trim_end_matches("/mod.rs").trim_end_matches("/__init__.py");
+        let (directory, name) = path.rsplit_once('/').unwrap();
+        let stem = name.split('.').next().unwrap();
+        let has_any = |patterns: &[String]| patterns.iter().any(|it| code.contains(it));
+        match self {
+            Self::Program => {
+                let is_named = has_any(&[format!("\"{stem}\""), format!("\"{stem}.")])
+                    || (DISCOVERED.contains(&directory) && name.starts_with("test_"));
+                let has_directory = code.contains(&format!("\"{directory}\""));
+                is_runner(user) && (code.contains(path) || (is_named && has_directory))
+            }
+            Self::PythonModule => {
+                has_any(&[format!("import {stem}"), format!("{stem} import"), name.to_owned()])
+            }
+            Self::RustModule => {
+                directory != "tests"
+                    && user.starts_with(directory)
+                    && code.contains(&format!("mod {stem};"))
+            }
+        }
+    }
 }
 
 /// A runner that names one of a script's classes runs only the classes and methods that it names.
@@ -106,15 +159,12 @@ fn find_unselected(script: &str, runner: &str) -> impl Iterator<Item = String> {
 fn is_runner(path: &str) -> bool {
     let is_rust = Path::new(path).extension().is_some_and(|extension| extension == "rs");
     (is_rust && path.starts_with("tests/compat/"))
-        || [".ci/part", "tests/previous-release/run"].contains(&path)
+        || [".ci/install", ".ci/part", "tests/previous-release/run"].contains(&path)
 }
 
-/// Benchmarks never fail a build, so they are not tests.
-fn is_test_script(path: &str, text: &str) -> bool {
-    let is_python = Path::new(path).extension().is_some_and(|extension| extension == "py");
-    let has_tests = text.contains("def test_") || text.contains("__main__");
-    let is_test = path.ends_with("/run") || (has_tests && (is_python || text.starts_with("#!")));
-    is_test && !path.starts_with("tests/bench/")
+fn remove_comments(text: &str) -> String {
+    let is_comment = |line: &str| line.starts_with("//") || line.starts_with("# ");
+    text.split_inclusive('\n').filter(|line| !is_comment(line.trim_start())).collect()
 }
 
 /// Reads the text files below `directory`, keyed by their paths in the repository.
@@ -133,6 +183,9 @@ fn read_files(directory: &Path, files: &mut BTreeMap<String, String>) {
 fn read(path: &str) -> String {
     fs::read_to_string(repository_root().join(path)).unwrap()
 }
+
+/// Benchmarks never fail a build. The other directories contain commands that tests call.
+const DIRECTORIES_WITHOUT_TESTS: [&str; 4] = ["/bench/", "/bin/", "/fixtures/", "/tools/"];
 
 /// The directories whose runner finds every `test_*.py` file.
 const DISCOVERED: [&str; 2] = ["tests/compat/page", "tests/containers"];
