@@ -193,9 +193,9 @@ fn follower_restarted_on_full_disk_serves_stale_data_until_space_is_freed() {
     fill_disk(&disk.path("more-filler"), 0);
     // The backlog needs many Raft messages, so the disk fails before the follower has caught up.
     for _ in 0..30 {
-        leader.http_ok("PUT", "/v1/kv/backlog", &"x".repeat(500_000));
+        put_until_acknowledged(&leader, "backlog", &vec![b'x'; 500_000]);
     }
-    leader.http_ok("PUT", "/v1/kv/missed", "x");
+    put_until_acknowledged(&leader, "missed", b"x");
 
     let follower = start(&[&pid_file]).start();
     assert_eq!(sample_answer_count(&follower), 1);
@@ -206,4 +206,10 @@ fn follower_restarted_on_full_disk_serves_stale_data_until_space_is_freed() {
 
     fs::remove_file(disk.path("filler")).unwrap();
     wait_until("the follower has caught up", || has_key(&follower, "missed"));
+}
+
+/// Large writes on a busy machine make the servers adapt their timeouts, which interrupts a write.
+fn put_until_acknowledged(agent: &TestAgent, key: &str, value: &[u8]) {
+    let path = format!("/v1/kv/{key}");
+    wait_until("the write is acknowledged", || agent.http("PUT", &path, value).0 == 200);
 }
