@@ -22,6 +22,9 @@ SOURCES = Path(__file__).resolve().parent
 GRPC_PYTHON = Path(ROOT, "target/clients/grpc/bin/python")
 # Debian's nginx is too old to read SRV records.
 RECENT_NGINX = Path(ROOT, "target/nginx/bin/nginx")
+NGINX_PATHS = "access_log off; " + " ".join(
+    f"{kind}_temp_path .;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+)
 INSTANCES = {"web-1": address(11), "web-2": address(12)}
 URL = "http://web.service.consul:8080/"
 REQUESTS_PER_SECOND = 4
@@ -138,10 +141,9 @@ class Recipes(Place):
 
     def nginx_command(self, program, part, ip):
         recipe = manual("integrations", part).replace("listen 80", f"listen {ip}:80")
-        temporary = " ".join(f"{kind}_temp_path .;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
         conf = self.write(f"{ip}/nginx.conf", f"""
             daemon off; master_process off; user root; pid nginx.pid; error_log stderr; events {{ }}
-            http {{ access_log off; {temporary} {recipe} }}
+            http {{ {NGINX_PATHS} {recipe} }}
         """)
         return program, "-p", Path(conf).parent, "-e", "stderr", "-c", conf
 
