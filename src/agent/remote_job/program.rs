@@ -4,8 +4,6 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use fs_err::{self as fs, OpenOptions};
@@ -13,6 +11,7 @@ use lictor_base::model::cluster::remote_job::RemoteJob;
 use lictor_base::model::limits::{REMOTE_JOB_CHUNK_BYTES, REMOTE_JOB_OUTPUT_BYTES_MAX};
 use lictor_base::model::session::SessionId;
 use lictor_base::platform::process;
+use lictor_base::util::base64::decode_base64;
 use tokio::time::{Instant, sleep_until};
 
 use crate::program::{ProgramEvent, RunningProgram};
@@ -140,7 +139,7 @@ fn spawn_job_program(
         tracing::info!(%session, command = job.command, "running a remote job");
         return Ok((spawn_program(&shell, &["-c".to_owned(), job.command.clone()])?, None));
     }
-    let script = STANDARD.decode(&job.script);
+    let script = decode_base64(&job.script);
     let script = script.map_err(|error| format!("the script cannot be read: {error}"))?;
     let file = ScriptFile::create_temporary(&script, session);
     let file = file.map_err(|error| format!("the script cannot be run: {error}"))?;

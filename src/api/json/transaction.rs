@@ -1,11 +1,10 @@
 //! Parses the body of `/v1/txn` into operations and serializes their results.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use lictor_base::model::limits::TRANSACTION_OPERATIONS_MAX;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
 use lictor_base::model::number::Revision;
+use lictor_base::util::base64::decode_base64;
 use lictor_state::catalog::View;
 use lictor_state::catalog::command::{
     KvDelete, KvDeleteTree, KvLock, KvSet, Registration, SessionDestroy,
@@ -164,7 +163,7 @@ fn decode_kv_value(object: &JsonObject<'_>, options: &ApiOptions) -> Result<Byte
         };
         ApiError::Decode(format!("illegal base64 data at input byte {position}"))
     };
-    let bytes = STANDARD.decode(text).map_err(illegal)?;
+    let bytes = decode_base64(text).map_err(illegal)?;
     let (count, bytes_max) = (bytes.len(), options.kv_value_bytes_max);
     if bytes_max < count {
         let key = object.get_str("Key")?;

@@ -1,6 +1,7 @@
 //! Provides small utilities that know nothing of service discovery, and do no I/O.
 
 pub mod backoff;
+pub mod base64;
 pub mod config_error;
 pub mod error_chain;
 pub mod list;

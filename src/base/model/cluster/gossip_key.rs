@@ -7,6 +7,7 @@ use base64::prelude::BASE64_STANDARD;
 use serde::{Deserialize, Serialize};
 
 use crate::model::name::NodeName;
+use crate::util::base64::decode_base64;
 
 /// An encryption key shared by all agents of a gossip pool. `Debug` redacts it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +56,7 @@ impl GossipKey {
     /// # Errors
     /// Returns an error if `text` is not valid base64 or the key has the wrong length.
     pub fn new(text: &str) -> Result<Self, GossipKeyError> {
-        let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|_| GossipKeyError::Base64)?;
+        let bytes = decode_base64(text.trim()).map_err(|_| GossipKeyError::Base64)?;
         Self::from_bytes(&bytes)
     }
 

@@ -3,9 +3,8 @@
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use clap::Args;
+use lictor_base::util::base64::decode_base64;
 use lictor_base::util::text;
 
 use crate::arguments::FLAGS_FIRST_HINT;
@@ -66,7 +65,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             "Error! Failed writing data: Invalid key. Key must not begin with a '/': {key}"
         )));
     }
-    let value = if flags.base64 { decode_base64(&value)? } else { value };
+    let value = if flags.base64 { decode_value(&value)? } else { value };
     // Accept `-modify-index=0`, which means "only if the key does not exist". Consul's CLI treats 0
     // as unset.
     if flags.cas && flags.modify_index.is_none() {
@@ -148,11 +147,10 @@ fn read_value_arg(text: &OsStr) -> Result<Vec<u8>, CliError> {
     }
 }
 
-fn decode_base64(value: &[u8]) -> Result<Vec<u8>, CliError> {
+fn decode_value(value: &[u8]) -> Result<Vec<u8>, CliError> {
     // Convert the input to trimmed UTF-8 text before decoding the base64, because a file usually
     // ends in a newline and may be UTF-16.
-    STANDARD
-        .decode(text::decode_lossy(value).trim())
+    decode_base64(text::decode_lossy(value).trim())
         .map_err(|error| CliError::Message(format!("Error! Cannot base 64 decode data: {error}")))
 }
 

@@ -10,6 +10,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use lictor_base::model::limits::{KV_VALUE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
+use lictor_base::util::base64::decode_base64;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -115,7 +116,7 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
     let mut decoded = Vec::with_capacity(entries.len());
     for entry in entries {
         let key = format!("{}{}", flags.prefix, entry.key);
-        let value = STANDARD.decode(&entry.value).map_err(|error| {
+        let value = decode_base64(&entry.value).map_err(|error| {
             CliError::Message(format!("Error base 64 decoding value for key {key}: {error}"))
         })?;
         decoded.push((key, entry.flags, value));
