@@ -105,7 +105,7 @@ pub(crate) struct VersionJson {
     /// Identifies the program. Consul reports its Git commit here.
     #[serde(rename = "SHA")]
     sha: &'static str,
-    /// The build date; empty if unknown.
+    /// Always the date that Consul reports if it does not know its own. Clients decode it as a time.
     #[serde(rename = "BuildDate")]
     build_date: &'static str,
     /// The Consul version that lictor reports, which clients use to detect features.
@@ -118,7 +118,12 @@ pub(crate) struct VersionJson {
 
 impl VersionJson {
     pub(crate) fn current() -> Self {
-        Self { sha: BUILD_REVISION, build_date: "", human_version: CONSUL_VERSION, fips: "" }
+        Self {
+            sha: BUILD_REVISION,
+            build_date: "1970-01-01T00:00:01Z",
+            human_version: CONSUL_VERSION,
+            fips: "",
+        }
     }
 }
 
