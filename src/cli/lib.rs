@@ -274,6 +274,9 @@ fn dispatch(
             return agent::version::print_version(&agent::version::Flags::default(), output)
                 .map(|()| EXIT_SUCCESS);
         }
+        CommandLine::Autocomplete => {
+            return output.print_text(help::completion::SETUP_TEXT).map(|()| EXIT_SUCCESS);
+        }
         CommandLine::Help(path) => {
             let help = arguments::find_command(&tree, &path)
                 .map(help::render_command_help)

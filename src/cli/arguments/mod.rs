@@ -27,6 +27,8 @@ pub(super) enum CommandLine {
     /// Print the help of the command with this path.
     Help(Vec<String>),
     Version,
+    /// Consul's `-autocomplete-install` or `-autocomplete-uninstall`.
+    Autocomplete,
 }
 
 /// Rewrites a command line, which starts with the program name, into clap's syntax. The caller must
@@ -56,6 +58,9 @@ pub(super) fn rewrite_for_clap(
             return match flag.to_string_lossy().as_ref() {
                 "h" | "help" => Ok(CommandLine::Help(path)),
                 "v" | "version" if path.is_empty() => Ok(CommandLine::Version),
+                "autocomplete-install" | "autocomplete-uninstall" if path.is_empty() => {
+                    Ok(CommandLine::Autocomplete)
+                }
                 _ if path.is_empty() => Err(ArgumentError::FlagBeforeCommand {
                     flag: word.to_string_lossy().into_owned(),
                 }),

@@ -170,5 +170,10 @@ fn styled_text_to_string(text: Option<&clap::builder::StyledStr>) -> String {
     text.map(ToString::to_string).unwrap_or_default()
 }
 
+/// The response to Consul's flags that edit the user's shell profile. Install scripts still run them.
+pub(crate) const SETUP_TEXT: &str = "\
+No file was changed. The package and the archive install the completions for bash, zsh and fish.
+Without them, load the script that `lictor completion SHELL` prints; see `lictor completion -help`.";
+
 #[cfg(test)]
 mod tests;
