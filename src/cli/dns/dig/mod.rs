@@ -140,13 +140,22 @@ fn print_short(answer: &[u8], output: &mut Output) -> Result<(), CliError> {
 
 /// Sends a query over UDP, retrying on timeout. Ignores responses to other queries.
 pub(crate) fn query_udp(server: SocketAddr, query: &[u8]) -> std::io::Result<Vec<u8>> {
+    query_udp_with_timeouts(server, query, &UDP_TIMEOUTS)
+}
+
+/// Makes one attempt for each of the `timeouts`.
+pub(crate) fn query_udp_with_timeouts(
+    server: SocketAddr,
+    query: &[u8],
+    timeouts: &[Duration],
+) -> std::io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(wildcard_bind_address(server))?;
     // A connected socket receives only this server's datagrams, and reports a closed port as an
     // error.
     socket.connect(server)?;
-    socket.set_read_timeout(Some(UDP_TIMEOUT))?;
     let mut buffer = vec![0; usize::from(u16::MAX)];
-    for _ in 0..UDP_TRIES {
+    for &timeout in timeouts {
+        socket.set_read_timeout(Some(timeout))?;
         socket.send(query)?;
         for _ in 0..STRAY_ANSWERS_MAX {
             match socket.recv(&mut buffer) {
@@ -223,10 +232,7 @@ fn unreachable_error(server: SocketAddr, transport: &str, error: &std::io::Error
     }
 }
 
-/// Timeout of each UDP attempt.
-const UDP_TIMEOUT: Duration = Duration::from_secs(2);
-
-const UDP_TRIES: u32 = 3;
+const UDP_TIMEOUTS: [Duration; 3] = [Duration::from_secs(2); 3];
 
 /// Number of received datagrams that are not a reply to the query, such as those with another ID,
 /// to ignore before the query is resent.

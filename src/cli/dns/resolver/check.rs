@@ -10,7 +10,7 @@ use lictor_base::util::terminal::quote_for_shell;
 
 use crate::dns::resolver::docker::DockerEngine;
 use crate::dns::resolver::lookup::{
-    self, AddressLookupResult, LOCALHOST, RESOLVED_STUB, is_local_address,
+    self, AddressLookupResult, LOCALHOST, OutsideProbe, RESOLVED_STUB, is_local_address,
 };
 use crate::dns::resolver::nsswitch::NssHostSources;
 use crate::dns::resolver::resolv_conf::ResolvConf;
@@ -101,11 +101,13 @@ struct ResolutionTrace<'a> {
     agent: &'a AgentDns,
     name: String,
     expected: AddressLookupResult,
+    outside: OutsideProbe,
 }
 
 impl<'a> ResolutionTrace<'a> {
     fn new(agent: &'a AgentDns, name: String) -> Self {
-        Self { agent, expected: lookup::query_addresses(agent.address, &name), name }
+        let expected = lookup::query_addresses(agent.address, &name);
+        Self { agent, name, expected, outside: OutsideProbe::new() }
     }
 
     /// Creates the trace for `consul.service.DOMAIN`. If the agent returns no address for it, as
@@ -154,13 +156,12 @@ impl<'a> ResolutionTrace<'a> {
         let server = SocketAddr::new(ip, DNS_PORT);
         let found = lookup::query_addresses(server, &self.name);
         let text = format!("containers query {ip}, which {found}");
-        let refused = AddressLookupResult::Empty(ResponseCode::Refused);
         if !self.matches_agent_answer(&found) {
             if ip != engine.bridge {
                 return warning(&text);
             }
             Some(ResolutionHop::broken("docker", text, DOCKER_REMEDY.to_owned()))
-        } else if lookup::query_addresses(server, OTHER_NAME) == refused {
+        } else if self.outside.is_refused_by(server) {
             let text = format!("{text}, but refuses external names; set `recursors`");
             Some(ResolutionHop::warning("docker", text))
         } else {
@@ -271,18 +272,25 @@ impl<'a> ResolutionTrace<'a> {
 
     /// Warns if the machine depends on the agent for names outside its domain, and gets none.
     fn check_other_names(&self, servers: &[SocketAddr]) -> Option<ResolutionHop> {
-        let query = |server: &SocketAddr| lookup::query_addresses(*server, OTHER_NAME);
-        let refuses = |it| query(it) == AddressLookupResult::Empty(ResponseCode::Refused);
-        let text = if servers.iter().all(|it| *it == self.agent.address || lookup::is_agent(*it)) {
-            (!servers.iter().any(|it| query(it).is_conclusive_answer())).then_some(
-                "fail, because the agent is the only name server; it needs working `recursors`",
-            )
-        } else {
-            servers.iter().chain([&self.agent.address]).all(refuses).then_some(
+        let warning = |text: &str| ResolutionHop::warning("other names", text.to_owned());
+        if !servers.iter().all(|it| *it == self.agent.address || self.outside.is_agent(*it)) {
+            let mut all = servers.iter().chain([&self.agent.address]);
+            return all.all(|it| self.outside.is_refused_by(*it)).then(|| warning(
                 "are refused; give the resolver another upstream server, or the agent `recursors`",
-            )
-        };
-        Some(ResolutionHop::warning("other names", text?.to_owned()))
+            ));
+        }
+        let mut text =
+            "fail, because the agent is the only name server; it needs working `recursors`";
+        for server in servers {
+            match self.outside.resolve(*server) {
+                Some(ResponseCode::NoError | ResponseCode::NXDomain) => return None,
+                Some(_) => {}
+                None => {
+                    text = "get no quick answer, and the agent is the only name server; check its `recursors`"
+                }
+            }
+        }
+        Some(warning(text))
     }
 
     fn check_resolver(&self, server: SocketAddr, found: &AddressLookupResult) -> ResolutionHop {
@@ -427,8 +435,6 @@ impl<'a> ResolutionTrace<'a> {
 /// When the agent is queried repeatedly to collect all addresses of a name, stop after this many
 /// consecutive answers without a new address.
 const REPEAT_ANSWERS_MAX: usize = 500;
-
-const OTHER_NAME: &str = "example.com";
 
 const LIBC_REMEDY: &str = "\
 # DNS has the answer, but the C library does not pass it on. The usual causes:

@@ -1,14 +1,17 @@
 //! Looks up addresses through a DNS server or the C library, and identifies the software of a DNS
 //! server.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::process::Command;
+use std::time::Duration;
 use std::{fmt, io};
 
 use hickory_proto::op::{Message, ResponseCode};
 use lictor_base::model::config::forward::DNS_PORT;
 use lictor_dns::responder::query::{EdnsOptions, QueryOptions, build_query};
+use tokio::time::Instant;
 
 use crate::dns::dig;
 use crate::dns::resolver::setup::ResolverKind;
@@ -114,7 +117,10 @@ pub(super) fn identify_resolver_software(server: SocketAddr) -> Option<ResolverK
     if server == RESOLVED_STUB {
         return Some(ResolverKind::SystemdResolved);
     }
-    let answer = query_version(server).ok()?;
+    parse_version(&query_version(server).ok()?)
+}
+
+fn parse_version(answer: &Message) -> Option<ResolverKind> {
     match answer.answers.first()?.data.to_string().split([' ', '-', '.']).next()? {
         "dnsmasq" => Some(ResolverKind::Dnsmasq),
         "unbound" => Some(ResolverKind::Unbound),
@@ -140,7 +146,7 @@ pub(super) fn is_closed(server: SocketAddr) -> bool {
 
 fn query_version(server: SocketAddr) -> io::Result<Message> {
     let options = QueryOptions { class: CLASS_CHAOS, ..QueryOptions::default() };
-    send_dns_query(server, "version.bind", "TXT", &options)
+    send_dns_query(server, VERSION_NAME, "TXT", &options)
 }
 
 fn query_with_options(
@@ -184,15 +190,70 @@ fn send_dns_query(
     rtype: &str,
     options: &QueryOptions,
 ) -> io::Result<Message> {
-    #[expect(clippy::disallowed_methods, reason = "a CLI command is never replayed")]
-    let id = fastrand::u16(..);
-    let query = build_query(name, rtype, options, id).map_err(|_| io::ErrorKind::InvalidInput)?;
+    let query = encode_query(name, rtype, options)?;
     let mut answer = dig::query_udp(server, &query)?;
     if dig::is_truncated(&answer) {
         answer = dig::query_tcp(server, &query)?;
     }
     Message::from_vec(&answer).map_err(|_| io::ErrorKind::InvalidData.into())
 }
+
+fn encode_query(name: &str, rtype: &str, options: &QueryOptions) -> io::Result<Vec<u8>> {
+    #[expect(clippy::disallowed_methods, reason = "a CLI command is never replayed")]
+    let id = fastrand::u16(..);
+    build_query(name, rtype, options, id).map_err(|_| io::ErrorKind::InvalidInput.into())
+}
+
+/// Tests how servers treat a name outside the agent's domain. A site without Internet access may
+/// never answer, so all queries share one short time limit, and none is retried.
+pub(super) struct OutsideProbe {
+    time_left: Cell<Duration>,
+}
+
+impl OutsideProbe {
+    pub(super) fn new() -> Self {
+        Self { time_left: Cell::new(OUTSIDE_PROBE_TIME) }
+    }
+
+    /// Returns the response code for an outside name, or `None` if no response arrives in time.
+    pub(super) fn resolve(&self, server: SocketAddr) -> Option<ResponseCode> {
+        let answer = self.query(server, OUTSIDE_NAME, "A", &QueryOptions::default())?;
+        Some(answer.metadata.response_code)
+    }
+
+    pub(super) fn is_refused_by(&self, server: SocketAddr) -> bool {
+        self.resolve(server) == Some(ResponseCode::Refused)
+    }
+
+    pub(super) fn is_agent(&self, server: SocketAddr) -> bool {
+        let options = QueryOptions { class: CLASS_CHAOS, ..QueryOptions::default() };
+        let answer = self.query(server, VERSION_NAME, "TXT", &options);
+        matches!(answer.as_ref().and_then(parse_version), Some(ResolverKind::Direct))
+    }
+
+    fn query(
+        &self,
+        server: SocketAddr,
+        name: &str,
+        rtype: &str,
+        options: &QueryOptions,
+    ) -> Option<Message> {
+        let query = encode_query(name, rtype, options).ok()?;
+        let (started, timeout) = (Instant::now(), self.time_left.get().max(OUTSIDE_QUERY_TIME_MIN));
+        let answer = dig::query_udp_with_timeouts(server, &query, &[timeout]);
+        self.time_left.set(self.time_left.get().saturating_sub(started.elapsed()));
+        Message::from_vec(&answer.ok()?).ok()
+    }
+}
+
+const OUTSIDE_NAME: &str = "example.com";
+
+const OUTSIDE_PROBE_TIME: Duration = Duration::from_millis(800);
+
+/// After that time, a server can still refuse a query or answer it from its cache.
+const OUTSIDE_QUERY_TIME_MIN: Duration = Duration::from_millis(30);
+
+const VERSION_NAME: &str = "version.bind";
 
 /// Address of systemd-resolved's stub listener.
 pub(super) const RESOLVED_STUB: SocketAddr =
@@ -206,3 +267,17 @@ const CLASS_CHAOS: u16 = 3;
 
 /// Maximum number of addresses in one line of the report.
 const ADDRESSES_PRINTED_MAX: usize = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_server_gets_one_attempt_and_uses_up_the_time_of_the_outside_probe() {
+        let (socket, probe) = (UdpSocket::bind("127.0.0.1:0").unwrap(), OutsideProbe::new());
+        assert_eq!(probe.resolve(socket.local_addr().unwrap()), None);
+        assert!(probe.time_left.get() < OUTSIDE_QUERY_TIME_MIN);
+        socket.set_nonblocking(true).unwrap();
+        assert_eq!(std::iter::from_fn(|| socket.recv(&mut [0; 512]).ok()).count(), 1);
+    }
+}
