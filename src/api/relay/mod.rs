@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
 use axum::response::Response;
 use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::config::dns::{AnswerFormat, SelectionPolicy};
@@ -354,15 +354,30 @@ async fn forward_with_caller_token(
     (method, target): (Method, &str),
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let mut request = Request::new(());
-    *request.method_mut() = method;
-    *request.uri_mut() = target.parse().unwrap_or_default();
-    if let Some(secret) = call.principal.secret().and_then(|secret| secret.parse().ok()) {
-        request.headers_mut().insert(TOKEN_HEADER, secret);
-    }
     let agent = RelayingAgent { has_token_changed: call.acl_changed_at.is_some(), ..agent };
-    let head = build_forwarded_request_head(&agent, call.client(), &request.into_parts().0);
-    Ok(relay.relay(head.map(|()| RelayBody::Buffered(body))).await?)
+    let send = |secret: Option<&str>| {
+        let mut request = Request::new(());
+        *request.method_mut() = method.clone();
+        *request.uri_mut() = target.parse().unwrap_or_default();
+        if let Some(secret) = secret.and_then(|secret| secret.parse().ok()) {
+            request.headers_mut().insert(TOKEN_HEADER, secret);
+        }
+        let head = build_forwarded_request_head(&agent, call.client(), &request.into_parts().0);
+        relay.relay(head.map(|()| RelayBody::Buffered(body.clone())))
+    };
+    let secret = call.principal.secret();
+    if agent.fallback_principal().as_ref() != Some(&call.principal) {
+        return Ok(send(secret).await?);
+    }
+    // The other datacenter must decide whether a fallback token applies, because the token may be
+    // local. It prefers the anonymous token if that has other rights, which may not suffice.
+    let is_denied = |response: &Response| response.status() == StatusCode::FORBIDDEN;
+    let response = send(None).await?;
+    if !is_denied(&response) && !response.headers().contains_key(EMPTY_RESULT_HEADER) {
+        return Ok(response);
+    }
+    let repeated = send(secret).await?;
+    Ok(if is_denied(&repeated) { response } else { repeated })
 }
 
 /// Builds the request head to forward to a server.
@@ -437,6 +452,10 @@ fn is_listed_in_connection_header(headers: &HeaderMap, name: &HeaderName) -> boo
     let mut names = options.filter_map(|value| value.to_str().ok()).flat_map(|v| v.split(','));
     names.any(|option| option.trim().eq_ignore_ascii_case(name.as_str()))
 }
+
+/// Header that marks a prepared query's failover response without instances, so that the requesting
+/// server can try the next datacenter without parsing the body.
+pub(crate) const EMPTY_RESULT_HEADER: HeaderName = HeaderName::from_static("x-lictor-empty");
 
 /// Headers that are not forwarded: the hop-by-hop headers, and those that this agent has already
 /// used to check for cross-site requests.

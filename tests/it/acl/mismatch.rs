@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::acl::datacenters::{call_api, in_datacenter, join_wan};
 use crate::harness::{AgentBuilder, TestAgent, wait_until};
 use crate::problems::run_status;
 
@@ -45,6 +46,49 @@ fn unknown_or_narrow_tokens_break_nothing_that_works_anonymously() {
             client.http_ok("PUT", "/v1/kv/k", "1");
             assert!(client.http_ok("GET", "/v1/kv/?keys", "").contains(r#""k""#));
         }
+    }
+}
+
+#[test]
+fn query_fails_over_if_either_the_default_or_the_anonymous_token_may_read_the_other_datacenter() {
+    let [primary, secondary] = ["dc1", "dc2"].map(|it| in_datacenter(it, TestAgent::dev()).start());
+    join_wan(&secondary, &primary);
+    let put = |server, path: &str, body| call_api(server, "PUT", &format!("{path}?"), &body);
+    let create_policy = |name: &str, datacenter: &str| {
+        let rules = format!(
+            r#"service "{name}" {{ policy = "read" }} node_prefix "" {{ policy = "read" }}"#
+        );
+        let policy = json!({"Name": name, "Rules": rules, "Datacenters": [datacenter]});
+        json!({"ID": put(&primary, "acl/policy", policy)["ID"]})
+    };
+    let (near, public, private) = (
+        create_policy("near", "dc1"),
+        create_policy("public", "dc2"),
+        create_policy("private", "dc2"),
+    );
+    put(&primary, &format!("acl/token/{ANONYMOUS_ID}"), json!({"Policies": [public]}));
+    for name in ["public", "private"] {
+        let instance = json!({"Node": "far", "Address": "192.0.2.1", "Service": {"Service": name}});
+        put(&secondary, "catalog/register", instance);
+        let service = json!({"Service": name, "Failover": {"Datacenters": ["dc2"]}});
+        call_api(&primary, "POST", "query?", &json!({"Name": name, "Service": service}));
+    }
+    let port = &call_api(&primary, "GET", "agent/members?", &Value::Null)[0]["Port"];
+    for (node, token, expected) in [
+        ("local", json!({"Local": true, "Policies": [near]}), &["public"][..]),
+        ("global", json!({"Policies": [near, private]}), &["public", "private"]),
+    ] {
+        let secret = &put(&primary, "acl/token", token)["SecretID"];
+        let config = format!("acl {{ tokens {{ default = {secret} }} }}");
+        let join = ["-server=false", "-node", node, "-retry-join", &format!("127.0.0.1:{port}")];
+        let client = TestAgent::dev().args(join).args(["-hcl", &config]).start();
+        wait_until(&format!("a {node} token finds {expected:?}"), || {
+            let finds = |name: &&str| {
+                let (_, body) = client.http("GET", &format!("/v1/query/{name}/execute"), b"");
+                String::from_utf8_lossy(&body).contains("192.0.2.1")
+            };
+            ["public", "private"].into_iter().filter(finds).eq(expected.iter().copied())
+        });
     }
 }
 
@@ -151,7 +195,7 @@ fn create_policy(server: &TestAgent, rules: &str) -> Value {
 
 fn grant_to_anonymous(server: &TestAgent, rules: &str) {
     let token = json!({"Policies": [create_policy(server, rules)]});
-    put(server, "token/00000000-0000-0000-0000-000000000002", &token);
+    put(server, &format!("token/{ANONYMOUS_ID}"), &token);
 }
 
 fn create_token(server: &TestAgent, rules: &str) -> String {
@@ -165,3 +209,5 @@ fn wait_for_services(server: &TestAgent, expected: &[&str]) {
         serde_json::from_str::<Value>(&services).unwrap().as_object().unwrap().keys().eq(expected)
     });
 }
+
+const ANONYMOUS_ID: &str = "00000000-0000-0000-0000-000000000002";

@@ -3,7 +3,7 @@
 //! The remote datacenter does not store the query, so the request includes its definition.
 
 use axum::body::Body;
-use axum::http::{HeaderName, HeaderValue, Method};
+use axum::http::{HeaderValue, Method};
 use axum::response::Response;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::prepared_query::PreparedQuery;
@@ -14,7 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::{QueryExecution, read_view_ignoring_wait_params};
 use crate::Api;
 use crate::error::ApiError;
-use crate::relay::{RelayingAgent, forward_via_relay, local_agent_forwarding_info};
+use crate::relay::{
+    EMPTY_RESULT_HEADER, RelayingAgent, forward_via_relay, local_agent_forwarding_info,
+};
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 
@@ -96,7 +98,3 @@ pub(super) async fn execute_failover_query(
     }
     Ok(executed.response)
 }
-
-/// Header that marks a failover response without instances, so that the requesting server can try
-/// the next datacenter without parsing the body.
-const EMPTY_RESULT_HEADER: HeaderName = HeaderName::from_static("x-lictor-empty");
