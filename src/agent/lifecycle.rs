@@ -16,7 +16,8 @@
 //! | `New` | `Starting` | a critical check without a result | 30 s |
 //!
 //! "An interval" is at most 30 s. A check without a result raises no alarm, and `sync::startup`
-//! gives it a grace in the catalog, so that it causes no failover.
+//! gives it a grace in the catalog, so that it causes no failover. In the phase `Moved`,
+//! `sync::withhold` marks the old result, so that it does not pass a deploy's gate.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -91,6 +91,8 @@ impl<'a> CaveatFinder<'a> {
                 (CaveatKind::NotChecked, reason.to_string())
             } else if instance.is_starting(self.now, phase) || has_failed_rerun(instance) {
                 (CaveatKind::Starting, STARTING_OUTPUT.to_owned())
+            } else if instance.is_moving() {
+                (CaveatKind::Starting, MOVING_OUTPUT.to_owned())
             } else if verdict.is_available() && !is_confirmed(instance) {
                 let standby = if blocks_standby {
                     "; the standby takes over only after `unreachable_timeout`"
@@ -183,5 +185,7 @@ pub(crate) fn describe_checks_not_run(
     });
     problems.collect()
 }
+
+const MOVING_OUTPUT: &str = "its check has not passed at the new address yet";
 
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -64,7 +64,9 @@ use lictor_state::catalog::state::NodeEntry;
 use crate::lifecycle::Phase;
 use crate::maintenance::is_service_maintenance_check;
 use crate::sync::fields::without_ignored_fields;
-use crate::sync::withhold::{RemovalFilter, awaits_new_address, is_registration_withheld};
+use crate::sync::withhold::{
+    RemovalFilter, awaits_new_address, is_registration_withheld, mark_retained_result,
+};
 use crate::{LocalCheck, LocalView};
 
 /// The local state that the catalog should match.
@@ -326,11 +328,15 @@ fn collect_differing_checks(
     let mut checks: BTreeMap<Option<ServiceId>, Vec<CheckRegistration>> = BTreeMap::new();
     for id in &scope.checks {
         let Some(local) = desired.local.checks.get(id) else { continue };
-        if entry.is_some_and(|entry| is_registration_withheld(local, entry, desired.local, moved)) {
-            continue;
-        }
-        let state = to_check_registration(local);
         let before = entry.and_then(|entry| entry.checks.get(id));
+        let is_withheld =
+            entry.is_some_and(|entry| is_registration_withheld(local, entry, desired.local, moved));
+        let state = if is_withheld {
+            before.and_then(|before| mark_retained_result(local, before))
+        } else {
+            Some(to_check_registration(local))
+        };
+        let Some(state) = state else { continue };
         let comparison = before.map(|before| compare_check(before, &state, scope));
         match comparison.unwrap_or(CheckComparison::Different) {
             CheckComparison::Same => continue,
@@ -396,6 +402,7 @@ fn encoded_size_max(check: &CheckRegistration) -> usize {
         has_passed: _,
         has_result: _,
         is_retrying: _,
+        awaits_new_address: _,
         grace: _,
         mirrors_maintenance: _,
         settings,
@@ -505,6 +512,7 @@ fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
         has_passed: local.has_passed_before.then_some(true),
         has_result: looks_new.then_some(local.life.phase == Phase::Settled),
         is_retrying: local.is_retrying(),
+        awaits_new_address: false,
         grace: None,
         mirrors_maintenance: local.life.mirrors_maintenance
             && definition.probe.alias_target().is_some(),
@@ -530,6 +538,7 @@ fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -
         && before.settings == after.settings
         && before.has_result == after.has_result
         && before.retrying_since.is_some() == after.is_retrying
+        && before.awaits_new_address == after.awaits_new_address
         && before.mirrors_maintenance == after.mirrors_maintenance
         && !scope.restarted.contains(&after.id)
         && before.service.as_ref().map(|service| &service.id) == after.service_id.as_ref()

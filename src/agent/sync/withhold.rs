@@ -49,6 +49,28 @@ pub(super) fn awaits_new_address(check: &LocalCheck, moved: &BTreeSet<&ServiceId
         && check.definition.service_id.as_ref().is_some_and(|id| moved.contains(id))
 }
 
+/// Returns the `stored` result with a mark, if it keeps a moved instance healthy at its old address.
+/// A deploy that waits for the instance then does not mistake it for a result from the new one.
+pub(super) fn mark_retained_result(
+    check: &LocalCheck,
+    stored: &Check,
+) -> Option<CheckRegistration> {
+    let service_id = stored.service.as_ref().map(|it| it.id.clone());
+    let is_retained = check.life.phase == Phase::Moved
+        && stored.status != HealthStatus::Critical
+        && service_id == check.definition.service_id;
+    is_retained.then(|| CheckRegistration {
+        name: stored.name.clone(),
+        notes: stored.notes.clone(),
+        output: stored.output.clone(),
+        service_id,
+        kind: stored.kind.clone(),
+        settings: stored.settings.clone(),
+        awaits_new_address: true,
+        ..CheckRegistration::new(stored.id.clone(), stored.status)
+    })
+}
+
 /// Retains a failing check or a maintenance check in the catalog while the checks that take its
 /// place are pending.
 pub(super) struct RemovalFilter<'a> {

@@ -63,7 +63,7 @@ impl AgentTask {
                         StartEvent::MaintenanceEnded
                     }
                     Some(run)
-                        if definition.initial_status.is_none()
+                        if definition.initial_status.is_none_or(|it| it == Critical)
                             && run.endpoint.is_some()
                             && run.endpoint != self.endpoint_of(id) =>
                     {

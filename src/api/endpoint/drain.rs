@@ -75,7 +75,7 @@ async fn build_drain_report(
     let mut report = DrainReport { is_out: true, ..DrainReport::default() };
     let mut is_healthy = view.is_registered(&target);
     for instance in view.instances_of(&target) {
-        is_healthy &= criteria.exclusion(instance).is_none();
+        is_healthy &= criteria.exclusion(instance).is_none() && !instance.is_moving();
         report.is_out &= instance.checks().any(|check| check.is_maintenance());
         report.services.insert(instance.service.name.folded().to_owned());
     }

@@ -340,6 +340,7 @@ pub(crate) fn parse_check(
         has_passed: None,
         has_result: None,
         is_retrying: false,
+        awaits_new_address: false,
         grace: None,
         mirrors_maintenance: false,
         settings: CheckSettings::new(

@@ -58,6 +58,10 @@ pub struct Check {
     /// from here. That is later than `status_since` if the check failed during maintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retrying_since: Option<Now>,
+    /// Whether the instance has moved, and the catalog retains its old address and this result until
+    /// the check has run at the new one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_new_address: bool,
     /// Until when this critical status is no reason to replace a primary with `failback = false`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_end: Option<Now>,

@@ -95,6 +95,11 @@ pub enum HealthSeverity {
 
 impl HealthSeverity {
     #[must_use]
+    pub fn is_healthy(self) -> bool {
+        matches!(self, Self::Passing | Self::Warning)
+    }
+
+    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Critical => "critical",

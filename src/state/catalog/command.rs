@@ -102,6 +102,9 @@ pub struct CheckRegistration {
     /// Sets [`Check::retrying_since`](lictor_base::model::check::Check::retrying_since).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_retrying: bool,
+    /// See [`Check::awaits_new_address`](lictor_base::model::check::Check::awaits_new_address).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_new_address: bool,
     /// Sets [`Check::grace_end`](lictor_base::model::check::Check::grace_end). Outside maintenance, an
     /// earlier value stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -129,6 +132,7 @@ impl CheckRegistration {
             has_passed: None,
             has_result: None,
             is_retrying: false,
+            awaits_new_address: false,
             grace: None,
             mirrors_maintenance: false,
             settings: None,

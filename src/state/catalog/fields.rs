@@ -55,6 +55,8 @@ impl VersionedRow for CheckRegistration {
         field!(settings, EXTENDED_FIELDS, Ignore),
         field!(has_result, FIRST_RESULT, Ignore),
         field!(is_retrying, GRACE, Ignore, |it| it.is_retrying, |it| it.retrying_since.is_some()),
+        // Servers of version 0.18.0 have this level, but ignore the field.
+        field!(awaits_new_address, GRACE, Ignore),
         field!(grace, GRACE, Drop, |it| it.grace.is_some(), |it| it.grace_end.is_some()),
         field!(mirrors_maintenance, GRACE, Drop),
         // With a part of the definition, an external monitor would run a different check.

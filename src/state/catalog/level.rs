@@ -411,9 +411,38 @@ mod tests {
     }
 
     #[test]
+    fn mark_of_a_move_keeps_the_modify_index_and_ends_with_the_move_or_a_restore() {
+        let mark = register(json!({ "checks": [
+            { "id": "serfHealth", "status": "passing" },
+            { "id": "c", "status": "passing", "service_id": "web", "awaits_new_address": true },
+        ] }));
+        let service = |port: u16, tag: &str| {
+            register(
+                json!({ "service": { "id": "web", "name": "web", "port": port, "tags": [tag] } }),
+            )
+        };
+        let write = |catalog: &mut Catalog, command: &Command| {
+            apply_and_audit(catalog, command);
+            let check = catalog.nodes.get("n1").unwrap().checks.get("c");
+            check.map(|it| (it.awaits_new_address, it.modify_revision))
+        };
+        let mut catalog = Catalog::default();
+        write(&mut catalog, &service(80, "a"));
+        write(&mut catalog, &mark);
+        let (is_marked, revision) = write(&mut catalog, &service(80, "b")).unwrap();
+        assert!(is_marked);
+        assert_eq!(write(&mut catalog, &service(81, "b")), Some((false, revision)));
+        assert_eq!(write(&mut catalog, &mark), Some((true, revision)));
+        let upload = upload_backup_chunk_command("r", 0, &backup::encode(&catalog));
+        write(&mut catalog, &upload);
+        assert_eq!(write(&mut catalog, &commit_restore_command("r", 1)), Some((false, revision)));
+    }
+
+    #[test]
     fn only_the_fields_of_a_primary_prevent_a_rollback_from_the_grace_level() {
         for (field, value, level) in [
             ("is_retrying", json!(true), CommandLevel::BASE),
+            ("awaits_new_address", json!(true), CommandLevel::BASE),
             ("grace", json!([30, 0]), CommandLevel::GRACE),
             ("mirrors_maintenance", json!(true), CommandLevel::GRACE),
         ] {

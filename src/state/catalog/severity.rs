@@ -198,6 +198,12 @@ impl Instance {
         if self.service.address.is_none() { own.or(node) } else { own }
     }
 
+    /// Returns whether the instance is healthy only by a result from the address that it is leaving.
+    #[must_use]
+    pub fn is_moving(&self) -> bool {
+        self.status() != HealthStatus::Critical && self.checks().any(|it| it.awaits_new_address)
+    }
+
     /// Returns whether the instance is critical only because of checks that have not run yet.
     #[must_use]
     pub fn is_starting(&self, now: Now, phase: ServicePhase) -> bool {

@@ -129,6 +129,17 @@ impl Machine {
         }
     }
 
+    pub(super) fn is_moving(&self) -> bool {
+        self.harness
+            .reader
+            .load()
+            .service("web")
+            .unwrap()
+            .instances
+            .values()
+            .any(|it| it.is_moving())
+    }
+
     pub(super) fn is_standby_healthy(&self) -> bool {
         self.harness.reader.load().node("n2").unwrap().checks.is_empty()
     }

@@ -1,9 +1,10 @@
-//! Runs every sequence of events at a primary with `failback = false`, and checks three invariants
+//! Runs every sequence of events at a primary with `failback = false`, and checks four invariants
 //! after each command:
 //!
 //! 1. A healthy standby that serves stops only when the primary resolves.
 //! 2. No hold arises without a failure that outlasts its grace.
 //! 3. No result from before the end of a maintenance returns the primary to DNS.
+//! 4. A primary that has moved passes a deploy's gate only with a result from its new port.
 //!
 //! In the end, a stopped primary must be held, and a running one must resolve. `SEQUENCE_DEPTH`
 //! sets the number of events.
@@ -110,6 +111,8 @@ struct Site {
     ttl_awaited_since: Option<Now>,
     /// Whether no run has passed since the end of a maintenance.
     is_unproven: bool,
+    /// Whether no run has passed since a move.
+    is_port_unproven: bool,
     is_standby_serving: bool,
 }
 
@@ -144,6 +147,7 @@ impl Site {
             ttl_checks: Vec::new(),
             ttl_awaited_since: None,
             is_unproven: false,
+            is_port_unproven: false,
             is_standby_serving: false,
         };
         site.update_probes();
@@ -163,7 +167,11 @@ impl Site {
                 check.passes_at.or(first_success(&check.id).map(|it| it.1 + RUN_TIME));
             if check.passes_at.take_if(|it| *it <= Instant::now()).is_some() {
                 check.grace_end = None;
+                self.is_port_unproven &= check.id != "c";
             }
+        }
+        if self.is_port_unproven && self.machine.state() == '+' && !self.machine.is_moving() {
+            return Err("a gate passed without a result from the new port");
         }
         self.is_unproven &= first_success("c").is_none();
         let versions = harness.cluster.versions.lock().unwrap().replace(Vec::new());
@@ -209,6 +217,7 @@ impl Site {
                 agent.register_check(CheckDefinition { service_id, ..check }).await.unwrap();
             }
             Move => {
+                self.is_port_unproven = true;
                 let files = &mut self.machine.files;
                 files.services = vec![definition(files.services[0].port + 1)];
                 agent.reload(files.clone()).await.unwrap();

@@ -65,7 +65,8 @@ pub enum CaveatKind {
     /// DNS cannot serve its address.
     #[serde(rename = "bad address")]
     BadAddress,
-    /// It is critical only because of checks whose target still has time to start.
+    /// It is critical only because of checks whose target still has time to start, or it is healthy
+    /// only at the address that it is leaving.
     #[serde(rename = "starting")]
     Starting,
     /// Its source cannot confirm its health. This also stands for the kinds of later versions.

@@ -15,8 +15,8 @@ pub struct DrainReport {
     pub last_of: BTreeSet<String>,
     /// Whether the catalog shows every drained instance as in maintenance.
     pub is_out: bool,
-    /// Whether the target is registered and no check excludes any of its instances from DNS. `None`
-    /// in the report of an older version.
+    /// Whether the target is registered, no check excludes any of its instances from DNS, and none of
+    /// them waits for a check at a new address. `None` in the report of an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub is_healthy: Option<bool>,
     /// The longest TTL, in seconds, of an answer that contains a drained instance.

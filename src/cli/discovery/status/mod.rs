@@ -204,7 +204,7 @@ fn print_service(
     else {
         return Err(explain_unknown_service(client, name)?);
     };
-    service.count_failed_starts();
+    service.count_starts();
     service.notices = fetch_notices(client, name);
     // A held instance need not be registered. Consul and older servers lack this route.
     let request = get("/v1/catalog/failover").with_param("name", Some(folded));
@@ -214,7 +214,7 @@ fn print_service(
     let result = if agent.notices().any(|(key, _)| key == DUPLICATE_CLUSTER_NOTICE) {
         // A duplicate cluster does not know the service's other instances.
         CheckResult::critical("cluster duplicate".to_owned())
-    } else if service.instances.iter().all(|it| !it.in_dns) && service.has_unplanned_exclusion() {
+    } else if service.awaits_first_instance() {
         CheckResult::critical(render_headline(service, Palette::Plain))
     } else {
         CheckResult::from_service_state(service.state, render_headline(service, Palette::Plain))

@@ -146,6 +146,11 @@ impl InstanceStatusReport {
         self.caveat.as_ref().is_some_and(|it| it.kind == kind)
     }
 
+    /// Returns whether the instance is healthy only at the address that it is leaving.
+    pub(super) fn is_moving(&self) -> bool {
+        self.has_caveat(CaveatKind::Starting) && self.status.is_healthy()
+    }
+
     /// The default status is critical.
     fn from_lost(node: &str, LostInstance { id, cause, vanished_from, .. }: LostInstance) -> Self {
         let (vanished, mut check) = (vanished_from.is_some(), HealthCheck::default());
@@ -158,7 +163,8 @@ impl InstanceStatusReport {
     /// Returns the check that explains the instance's state, and the word for that state.
     pub(super) fn explain(&self) -> (Option<&HealthCheck>, &'static str) {
         let check = self.checks.iter().min_by_key(|it| it.cause);
-        (check, check.map(|it| it.cause).unwrap_or_default().label())
+        let cause = check.map(|it| it.cause).or(self.is_moving().then_some(CheckCause::Starting));
+        (check, cause.unwrap_or_default().label())
     }
 }
 
@@ -206,7 +212,9 @@ impl StatusData {
             let instance_checks = failing.remove(&id).unwrap_or_default();
             let (mut checks, status) =
                 sort_by_severity([instance_checks, node_checks.clone()].concat());
-            if caveats.get(&id).is_some_and(|it| it.kind == CaveatKind::Starting) {
+            if !status.is_healthy()
+                && caveats.get(&id).is_some_and(|it| it.kind == CaveatKind::Starting)
+            {
                 for check in &mut checks {
                     check.cause = CheckCause::Starting;
                 }
@@ -316,22 +324,27 @@ impl ServiceStatusReport {
         }
     }
 
-    /// Counts a starting instance as failed once a run has failed, so that a deploy which asks about
-    /// this service stops at a broken release.
-    pub(super) fn count_failed_starts(&mut self) {
+    /// Counts a moving instance as starting, and a starting instance as failed once a run has failed,
+    /// so that a deploy which asks about this service stops at a broken release.
+    pub(super) fn count_starts(&mut self) {
         if self.instances.iter().filter_map(|it| it.caveat.as_ref()).any(|it| it.failure.is_some())
         {
             let is_in_dns = self.instances.iter().any(|it| it.in_dns);
             self.state = if is_in_dns { ServiceState::Degraded } else { ServiceState::Down };
+        } else if self.instances.iter().any(InstanceStatusReport::is_moving) {
+            self.state = self.state.min(ServiceState::Maintenance);
         }
     }
 
-    /// Returns whether an instance is starting, or a failover excludes one.
-    pub(super) fn has_unplanned_exclusion(&self) -> bool {
+    /// Returns whether no instance resolves at its current address, because of a start or a failover.
+    pub(super) fn awaits_first_instance(&self) -> bool {
         let mut causes = self.instances.iter().flat_map(|it| &it.checks).map(|it| it.cause);
-        causes.any(|it| {
+        let is_unplanned = |it: CheckCause| {
             it.is_failover() || matches!(it, CheckCause::Starting | CheckCause::Returning)
-        })
+        };
+        self.instances.iter().all(|it| !it.in_dns || it.is_moving())
+            && (causes.any(is_unplanned)
+                || self.instances.iter().any(InstanceStatusReport::is_moving))
     }
 
     fn evaluate(&self, failing_open: &[FailOpenReport]) -> ServiceHealth<'_> {

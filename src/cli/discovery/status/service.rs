@@ -67,6 +67,7 @@ fn instance_row(instance: &InstanceStatusReport) -> Vec<String> {
         if status == HealthSeverity::Maintenance { None } else { instance.caveat.as_ref() };
     let in_dns = match (instance.in_dns, status) {
         (true, HealthSeverity::Critical) => "yes: fails open",
+        (true, _) if instance.is_moving() => "yes: old address",
         (true, _) if instance.standby => "standby: SRV only",
         (true, _) if caveat.is_some_and(|it| it.kind == CaveatKind::SrvOnly) => {
             "host name: SRV only"

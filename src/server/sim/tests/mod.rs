@@ -46,6 +46,8 @@ mod absence;
 
 mod alarms;
 
+mod gates;
+
 mod timeline;
 
 use std::io::Write as _;

@@ -183,6 +183,8 @@ fn upsert_service(
     let mut after =
         Service { create_revision: revision, modify_revision: revision, ..service.clone() };
     catalog.intern_service_strings(&mut after);
+    let has_moved =
+        before.as_ref().is_some_and(|it| (&it.address, it.port) != (&after.address, after.port));
     if let Some(before) = before {
         after.create_revision = before.create_revision;
         after.modify_revision = before.modify_revision;
@@ -209,6 +211,25 @@ fn upsert_service(
     record_node_change(catalog, node, changes);
     record_service_changes(catalog, node, Some(&id), changes);
     copy_service_fields_to_checks(catalog, revision, node, &id, changes);
+    if has_moved {
+        finish_move(catalog, revision, node, &id, changes);
+    }
+}
+
+/// Clears `awaits_new_address` in the instance's checks. An agent does not rewrite a check whose
+/// result is unchanged if the agent, or the server from which it reads, ignores that field.
+fn finish_move(
+    catalog: &mut Catalog,
+    revision: Revision,
+    node: &NodeName,
+    id: &ServiceId,
+    changes: &mut Changes,
+) {
+    let Some(instance) = catalog.instance(node, id).cloned() else { return };
+    for check in instance.service_checks.iter().filter(|it| it.awaits_new_address) {
+        let after = Check { awaits_new_address: false, ..Check::clone(check) };
+        store_check_without_invalidation(catalog, revision, &Arc::new(after), changes);
+    }
 }
 
 fn current_service_name(catalog: &Catalog, node: &NodeName, id: &ServiceId) -> Option<ServiceName> {
@@ -270,6 +291,7 @@ pub(super) fn register_check(
         has_passed_before: before.as_ref().is_some_and(|before| before.has_passed_before),
         has_result: before.as_ref().and_then(|before| before.has_result),
         retrying_since: before.as_ref().and_then(|before| before.retrying_since),
+        awaits_new_address: before.as_ref().is_some_and(|before| before.awaits_new_address),
         grace_end: state.grace.map(|grace| grace_end.unwrap_or(now.after(grace))),
         mirrors_maintenance: state.mirrors_maintenance,
         status_since: now,
@@ -293,6 +315,7 @@ pub(super) fn register_check(
         } else if has_passed_before == before.has_passed_before
             && state.has_result == before.has_result
             && retrying_since == before.retrying_since
+            && state.awaits_new_address == before.awaits_new_address
             && state.settings == before.settings
         {
             return;
@@ -305,6 +328,7 @@ pub(super) fn register_check(
     after.has_passed_before = has_passed_before;
     after.has_result = state.has_result;
     after.retrying_since = retrying_since;
+    after.awaits_new_address = state.awaits_new_address;
     after.settings.clone_from(&state.settings);
     catalog.intern_check_settings(&mut after);
     store_check(catalog, revision, &Arc::new(after), changes);

@@ -120,6 +120,7 @@ fn sample_check(service: Option<CheckedService>) -> Check {
         has_passed_before: false,
         has_result: None,
         retrying_since: None,
+        awaits_new_address: false,
         grace_end: None,
         mirrors_maintenance: false,
         status_since: Now(1),

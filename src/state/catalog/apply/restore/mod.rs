@@ -125,6 +125,7 @@ fn clear_unsupported_check_fields(catalog: &mut Catalog, restore: &CommitRestore
         if has_passed_before == check.has_passed_before
             && settings == check.settings
             && check.has_result.is_none()
+            && !check.awaits_new_address
         {
             continue;
         }
@@ -133,6 +134,7 @@ fn clear_unsupported_check_fields(catalog: &mut Catalog, restore: &CommitRestore
             has_passed_before,
             has_result: None,
             retrying_since: None,
+            awaits_new_address: false,
             ..Check::clone(check)
         };
         // Revision 0 leaves the revisions of the node and its services unchanged.

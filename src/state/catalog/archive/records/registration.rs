@@ -156,6 +156,7 @@ impl ConsulCodec for Check {
             has_passed_before: field(check, "LictorHasPassed")?,
             has_result: None,
             retrying_since: None,
+            awaits_new_address: false,
             grace_end: Some(field(check, "LictorGraceEnd")?).filter(|it| *it != Now(0)),
             mirrors_maintenance: field(check, "LictorMirrorsMaintenance")?,
             status_since: field(check, "LictorSince")?,
