@@ -12,6 +12,7 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{
     AGENT_CALLS_MAX, OLD_RESULT_TIME, RERUN_WAIT_DEFAULT, RESULT_WAIT_MAX,
 };
+use lictor_base::model::maintenance::RerunWait;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::{Author, ChangeHistory, ChangeSource};
@@ -49,8 +50,7 @@ pub struct Agent {
     /// The permissions with which this handle changes services and checks.
     acl: Authorizer,
     author: Author,
-    /// How long this handle waits for the checks when it ends maintenance.
-    rerun_wait: Duration,
+    rerun_wait: RerunWait,
     node: NodeName,
     reader: ViewReader,
     local: Arc<ArcSwap<LocalView>>,
@@ -178,7 +178,7 @@ impl Agent {
             requests,
             acl: Authorizer::allow_all(),
             author: ChangeSource::Api.into(),
-            rerun_wait: Duration::ZERO,
+            rerun_wait: RerunWait::Requested(Duration::ZERO),
             node: options.node.clone(),
             reader,
             local,
@@ -201,9 +201,9 @@ impl Agent {
         Self { acl: acl.clone(), author: caller.into(), ..self.clone() }
     }
 
-    /// Returns a handle that waits up to `rerun_wait` for the checks when it ends maintenance.
+    /// Returns a handle that waits for the checks when it ends maintenance.
     #[must_use]
-    pub fn with_rerun_wait(self, rerun_wait: Duration) -> Self {
+    pub fn with_rerun_wait(self, rerun_wait: RerunWait) -> Self {
         Self { rerun_wait, ..self }
     }
 
@@ -418,15 +418,17 @@ impl Agent {
             let mut checks = find_changed_checks(&before, &self.local());
             self.wait_for_quick_results(&checks).await;
             if let Some(catalog) = catalog {
-                checks.retain(|id| !catalog.has_failed_before_maintenance(&self.node, id));
+                if self.rerun_wait == RerunWait::Brief {
+                    checks.retain(|id| !catalog.has_failed_before_maintenance(&self.node, id));
+                }
                 let reruns = self.wait_while(&checks, awaits_first_run);
-                let _ = timeout_at(started + self.rerun_wait, reruns).await;
+                let _ = timeout_at(started + self.rerun_wait.limit(), reruns).await;
             }
             generation = *self.generation.borrow();
         }
         let mut deadline = Instant::now() + CATALOG_WAIT_MAX;
         if ends_maintenance {
-            deadline = deadline.min(started + self.rerun_wait.max(RERUN_WAIT_DEFAULT));
+            deadline = deadline.min(started + self.rerun_wait.limit().max(RERUN_WAIT_DEFAULT));
         }
         let mut progress = self.progress.clone();
         let attempted = progress.wait_for(|progress| generation <= progress.attempted);

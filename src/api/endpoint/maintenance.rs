@@ -7,11 +7,9 @@ use std::time::Duration;
 use axum::response::Response;
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::{Check, maintenance_reason};
-use lictor_base::model::limits::{
-    MAINTENANCE_REASON_BYTES_MAX, RERUN_WAIT_DEFAULT, RERUN_WAIT_MAX, RESULT_WAIT_MAX,
-};
+use lictor_base::model::limits::{MAINTENANCE_REASON_BYTES_MAX, RERUN_WAIT_MAX, RESULT_WAIT_MAX};
 use lictor_base::model::maintenance::{
-    Maintenance, MaintenanceKind, MaintenanceReport, MaintenanceTarget,
+    Maintenance, MaintenanceKind, MaintenanceReport, MaintenanceTarget, RerunWait,
 };
 use lictor_base::model::name::{NameError, NodeName, ServiceId, ServiceName};
 use lictor_base::model::time::parse_duration;
@@ -116,17 +114,18 @@ async fn end_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> 
         deletes_unused_record: view().is_last_hold_of_unused_service(&target),
     };
     let (wait, before) = (parse_rerun_wait(&call)?, api.services.reader.load_full());
-    let deadline = Instant::now() + wait;
+    let deadline = Instant::now() + wait.limit();
     let has_ended = api.propose(&call, Command::MaintenanceEnd(end)).await?;
     if !has_ended && !api.services.reader.load().is_registered(&target) {
         return Err(ApiError::Rejected(Rejection::MaintenanceTargetUnknown(target)));
     }
-    let was_healthy = |instance: &Instance| {
-        !instance.checks().any(|it| before.has_failed_before_maintenance(&it.node, &it.id))
+    let is_awaited = |instance: &Instance| {
+        wait != RerunWait::Brief
+            || !instance.checks().any(|it| before.has_failed_before_maintenance(&it.node, &it.id))
     };
     let reruns = async {
         let _ = timeout(RESULT_WAIT_MAX, wait_for_agents(&api, &target, |_| true)).await;
-        wait_for_agents(&api, &target, was_healthy).await;
+        wait_for_agents(&api, &target, is_awaited).await;
     };
     // A timeout is not an error: an instance with a slow check returns later.
     let _ = timeout_at(deadline, reruns).await;
@@ -135,13 +134,13 @@ async fn end_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> 
 
 /// Returns how long a request that ends maintenance waits for the checks. The parameter is not
 /// `?wait`, which some of Consul's clients add to every request.
-pub(super) fn parse_rerun_wait(call: &ReadInputs) -> Result<Duration, ApiError> {
+pub(super) fn parse_rerun_wait(call: &ReadInputs) -> Result<RerunWait, ApiError> {
     if call.params.first_value("no-wait").is_some() {
-        return Ok(Duration::ZERO);
+        return Ok(RerunWait::Requested(Duration::ZERO));
     }
-    let wait = call.params.first_value("rerun-wait").map_or(Ok(RERUN_WAIT_DEFAULT), parse_duration);
+    let Some(wait) = call.params.first_value("rerun-wait") else { return Ok(RerunWait::Brief) };
     let invalid = |_| ApiError::invalid("?rerun-wait must be a duration, such as 30s");
-    Ok(wait.map_err(invalid)?.min(RERUN_WAIT_MAX))
+    Ok(RerunWait::Requested(parse_duration(wait).map_err(invalid)?.min(RERUN_WAIT_MAX)))
 }
 
 /// Waits until the agents have rerun the checks of the target's selected instances.

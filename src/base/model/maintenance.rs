@@ -1,9 +1,11 @@
 //! Defines maintenance that the cluster stores, as opposed to that of an agent.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::limits::RERUN_WAIT_DEFAULT;
 use crate::model::marker::HOLD_REASON;
 use crate::model::name::{NodeName, ServiceId, ServiceName};
 use crate::model::time::Now;
@@ -35,6 +37,26 @@ pub struct Maintenance {
     /// Whether several tokens have started the maintenance, so that none may shorten it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_shared: bool,
+}
+
+/// How a request that ends maintenance waits for the first results of the checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RerunWait {
+    /// The caller may be a client of Consul, which expects a quick response. The request does not
+    /// wait for a check that had failed before the maintenance, because it may still hang.
+    Brief,
+    /// The caller has set this limit, and the request waits for every check.
+    Requested(Duration),
+}
+
+impl RerunWait {
+    #[must_use]
+    pub fn limit(self) -> Duration {
+        match self {
+            Self::Brief => RERUN_WAIT_DEFAULT,
+            Self::Requested(limit) => limit,
+        }
+    }
 }
 
 /// Whether a failed primary returns to DNS by itself after a standby has taken over.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use fs_err as fs;
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus::{Critical, Passing};
-use lictor_base::model::maintenance::Failback;
+use lictor_base::model::maintenance::{Failback, RerunWait};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::CommandLevel;
 use lictor_state::catalog::severity::ServicePhase;
@@ -252,12 +252,17 @@ async fn check_that_failed_during_maintenance_keeps_its_success_threshold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_that_ends_maintenance_skips_a_check_that_was_already_critical() {
-    for (before, during, expected_s) in
-        [(Passing, Passing, 8), (Passing, Critical, 8), (Critical, Critical, 0)]
-    {
+async fn only_a_brief_wait_after_maintenance_skips_a_check_that_was_already_critical() {
+    let requested = RerunWait::Requested(seconds(45));
+    for (wait, before, during, expected_s) in [
+        (RerunWait::Brief, Passing, Passing, 2),
+        (RerunWait::Brief, Passing, Critical, 2),
+        (RerunWait::Brief, Critical, Critical, 0),
+        (requested, Passing, Critical, 8),
+        (requested, Critical, Critical, 8),
+    ] {
         let machine = Machine::start(web(1)).await;
-        let agent = machine.harness.agent.clone().with_rerun_wait(seconds(45));
+        let agent = machine.harness.agent.clone().with_rerun_wait(wait);
         for status in [before, during] {
             machine.set_probe(status, 0);
             advance_time(seconds(5)).await;
@@ -266,19 +271,19 @@ async fn request_that_ends_maintenance_skips_a_check_that_was_already_critical()
         machine.set_probe(Passing, 8);
         let started = Instant::now();
         agent.set_node_maintenance(None).await.unwrap();
-        assert_eq!(started.elapsed().as_secs(), expected_s, "{before} {during}");
+        assert_eq!(started.elapsed().as_secs(), expected_s, "{wait:?} {before} {during}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn request_that_ends_maintenance_skips_the_check_that_caused_a_hold() {
+async fn brief_wait_after_maintenance_skips_the_check_that_caused_a_hold() {
     let machine = Machine::start(primary(web(1))).await;
     machine.set_probe(Critical, 8);
     machine.harness.wait_until("it is held", |_| machine.is_primary_held()).await;
     advance_time(seconds(1)).await;
     machine.set_maintenance(&json!("web"), true).await;
     let (agent, started) =
-        (machine.harness.agent.clone().with_rerun_wait(seconds(45)), Instant::now());
+        (machine.harness.agent.clone().with_rerun_wait(RerunWait::Brief), Instant::now());
     agent.set_service_maintenance(&service_id("web"), None).await.unwrap();
     assert_eq!(started.elapsed().as_secs(), 0);
 }
@@ -546,10 +551,39 @@ async fn old_port_stays_until_the_first_run_at_the_new_one_ends() {
             let moved =
                 ServiceDefinition { port: 81, checks: web(601).checks, ..definition.clone() };
             machine.harness.agent.register_service(moved, false).await.unwrap();
-            assert!(machine.harness.format_catalog().contains("web:80"));
+            assert!(machine.harness.format_catalog().contains("web:80") && machine.is_moving());
             assert_eq!(machine.observe(3).await, expected);
-            assert!(machine.harness.format_catalog().contains("web:81"));
+            assert!(machine.harness.format_catalog().contains("web:81") && !machine.is_moving());
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn move_that_is_undone_ends_with_the_next_result() {
+    let machine = Machine::start(web(600)).await;
+    machine.set_probe(Passing, 3);
+    for definition in [ServiceDefinition { port: 81, ..web(601) }, web(600)] {
+        machine.harness.agent.register_service(definition, false).await.unwrap();
+        assert!(machine.is_moving());
+    }
+    assert_eq!(machine.observe(3).await, "+++");
+    assert!(!machine.is_moving());
+}
+
+#[tokio::test(start_paused = true)]
+async fn port_that_changes_during_a_restart_needs_a_result_unless_its_status_is_healthy() {
+    for (initial_status, expected) in
+        [(None, "+--+"), (Some(Critical), "+--+"), (Some(Passing), "++++")]
+    {
+        let define = |port, interval_s| {
+            let check = CheckDefinition { initial_status, ..interval_check("c", interval_s) };
+            ServiceDefinition { port, ..service("web", vec![check]) }
+        };
+        let mut machine = Machine::start(define(80, 600)).await;
+        machine.files.services = vec![define(81, 601)];
+        machine.restart(0, |_| ()).await;
+        machine.set_probe(Passing, 3);
+        assert_eq!(machine.observe(4).await, expected, "{initial_status:?}");
     }
 }
 
