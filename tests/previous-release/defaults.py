@@ -1,35 +1,33 @@
-"""defaults.py OLD NEW: checks that no default has changed. The configuration tests show only what differs from them."""
+"""defaults.py COMMIT: checks that no setting has another default than in that release.
+
+The manual's tables list every setting, and a unit test compares them with the defaults in the code.
+"""
 
 import os
+import re
+import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
-from support import SERVER, Agent, until  # noqa: E402
-
 CORRECTED = Path(os.environ["LICTOR_RELEASE_TESTS"], "corrected.txt").read_text().splitlines()
-VARYING = {"DataDir", "NodeID", "Revision"}
+PAGES = ["src/manual/configuration.md", "src/manual/checks.md"]
+TABLE = re.compile(r"^\| key \| type \| default \|.*\n((?:\|.*\n)+)", re.MULTILINE)
+ROW = re.compile(r"^\| `(?:service\.)?([^`]+)` \|[^|]*\| ([^|]*) \|", re.MULTILINE)
 
 
-def read_defaults(binary, settings):
-    with tempfile.TemporaryDirectory() as directory:
-        agent = Agent(binary, directory, 1, [settings]).start()
-        try:
-            until(lambda: agent.ask("GET", "agent/self")[0] == 200, f"the API of {binary}")
-            return agent.get("agent/self")["DebugConfig"]
-        finally:
-            agent.kill()
+def read_defaults(text):
+    return {key: default for rows in TABLE.findall(text) for key, default in ROW.findall(rows)}
 
 
-def find_changes(old, new, path):
-    if isinstance(old, dict) and isinstance(new, dict):
-        for key in old.keys() - VARYING:
-            yield from find_changes(old[key], new.get(key), f"{path}/{key}")
-    elif old != new and not any(line.startswith(f"{path} ") for line in CORRECTED):
-        yield f"{path} was {old!r}, and is {new!r}"
+def find_changes(page):
+    old = read_defaults(subprocess.check_output(["git", "show", f"{sys.argv[1]}:{page}"], text=True))
+    new = read_defaults(Path(page).read_text())
+    if not new:
+        yield f"{page} has no table of settings"
+    for key, default in old.items():
+        if new.get(key) != default and not any(line.startswith(f"defaults/{key} ") for line in CORRECTED):
+            yield f"defaults/{key} was {default!r}, and is {new.get(key)!r}"
 
 
-for role in (SERVER.format(1), "server = false"):
-    if changes := list(find_changes(*(read_defaults(binary, role) for binary in sys.argv[1:]), "defaults")):
-        sys.exit("\n".join(changes))
+if changes := [it for page in PAGES for it in find_changes(page)]:
+    sys.exit("\n".join([*changes, "See tests/previous-release/corrected.txt."]))
