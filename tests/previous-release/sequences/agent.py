@@ -88,11 +88,12 @@ class Agent:
 
     async def run_command(self, arguments):
         """Returns the exit code and the output."""
-        result = await asyncio.to_thread(
-            subprocess.run, [self.binary, *arguments.split()], env={"CONSUL_HTTP_ADDR": f"{self.address}:8500"},
-            capture_output=True, text=True, timeout=60,
+        process = await asyncio.create_subprocess_exec(
+            self.binary, *arguments.split(), env={"CONSUL_HTTP_ADDR": f"{self.address}:8500"},
+            stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
         )
-        return str(result.returncode), result.stdout
+        output, _ = await asyncio.wait_for(process.communicate(), 60)
+        return str(process.returncode), output.decode()
 
 
 async def wait_until(condition):

@@ -1,9 +1,11 @@
 """Finds the differences between two traces, and groups differences by kind."""
 
 import collections
+from fractions import Fraction
+from math import ceil
 from typing import NamedTuple
 
-from generate import FACTS, Sequence
+from generate import FACTS, STEP_S, WAIT_STEPS, Sequence
 
 # A sample differs if the other trace does not have its value within this many ticks.
 MARGIN_TICKS = 3
@@ -19,6 +21,15 @@ class Difference(NamedTuple):
     change: str
     # The sequence up to the event after which the change was observed.
     sequence: Sequence
+    # The change lasted at least until this step.
+    step: int
+
+    def list_recent_facts(self, duration_s):
+        """Omits the events that had occurred at least `duration_s` before the step began."""
+        return self.sequence.list_facts(max(self.step - (duration_s - 1) // STEP_S, 0))
+
+    def describe_example(self):
+        return f"{self.sequence} after {self.step * STEP_S} s"
 
 
 def compare_traces(sequence, old, new):
@@ -29,33 +40,41 @@ def compare_traces(sequence, old, new):
     """
     differences = set()
     for step, event in enumerate(sequence.events):
-        changes = [*compare_samples(old, new, step), *compare_amounts(old[step], new[step], sequence.check)]
+        length = WAIT_STEPS if event == "wait" else 1
+        ends = compare_samples(old, new, step)
+        changes = [(it, step + later) for it, end in ends for later in range(ceil(end * length))]
+        changes += [(it, step) for it in compare_amounts(old[step], new[step], sequence.check)]
         before, after, prefix = old[step]["results"], new[step]["results"], ""
         if event == "wait":
             before, after, prefix = before | old[step]["samples"][-1], after | new[step]["samples"][-1], "final-"
-        changes += [(prefix + key, before[key], after[key]) for key in before if key in after]
+        changes += [((prefix + key, before[key], after[key]), step + length - 1) for key in before if key in after]
         shortened = sequence._replace(events=sequence.events[: step + 1])
-        differences |= {Difference(f"{key} {a} -> {b}", shortened) for key, a, b in changes if a != b}
+        differences |= {Difference(f"{key} {a} -> {b}", shortened, at) for (key, a, b), at in changes if a != b}
     return differences
 
 
 def drop_continuations(differences):
-    """Omits the differences of one sequence that were already present after its previous event."""
-    steps = {(it.change, len(it.sequence.events)) for it in differences}
-    return [it for it in differences if (it.change, len(it.sequence.events) - 1) not in steps]
+    """Omits the differences that were already present in the previous step of their sequence."""
+
+    def locate(difference, step):
+        return difference.change, difference.sequence._replace(events=difference.sequence.events[: step + 1]), step
+
+    present = {locate(it, it.step) for it in differences}
+    return [it for it in differences if locate(it, it.step - 1) not in present]
 
 
 def compare_samples(old_trace, new_trace, step):
+    """Returns each change with the fraction of the event's samples after which it ended."""
     # Later steps are ignored, so that a shortened sequence gives the same result.
     old, new = ([sample for it in trace[: step + 1] for sample in it["samples"]] for trace in (old_trace, new_trace))
-    counts = collections.Counter()
-    for tick in range(len(old) - len(old_trace[step]["samples"]), len(old)):
+    count, ends = len(old_trace[step]["samples"]), collections.defaultdict(list)
+    for number, tick in enumerate(range(len(old) - count, len(old)), 1):
         window = slice(max(tick - MARGIN_TICKS, 0), tick + MARGIN_TICKS + 1)
         for key, before in old[tick].items():
             after = new[tick][key]
             if all(it[key] != before for it in new[window]) or all(it[key] != after for it in old[window]):
-                counts[key, before, after] += 1
-    return [change for change, count in counts.items() if DIFFERENT_SAMPLES_MIN <= count]
+                ends[key, before, after].append(Fraction(number, count))
+    return [(change, it[-1]) for change, it in ends.items() if DIFFERENT_SAMPLES_MIN <= len(it)]
 
 
 def compare_amounts(old, new, check):

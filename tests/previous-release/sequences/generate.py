@@ -15,16 +15,25 @@ VARIANTS = [it for it in itertools.product(SERVICES, CHECKS, OPTIONS) if it[1:] 
 
 # `move-early` registers a new port on which nothing listens until `start`. `fail` makes the process report an error.
 PROCESS_STATES = {"start": "up", "stop": "stopped", "hang": "hanging", "fail": "erring", "move-early": "stopped"}
+# A `repair` starts a failed process within a maintenance, which `lictor maint -disable` ends.
+PROCESS_STATES["repair"] = "up"
 MAINTENANCE_EVENTS = ["maint-on", "maint-off", "cluster-maint-on", "cluster-maint-off"]
-DEFINITION_EVENTS = ["move", "move-early", "add", "add-ttl", "change", "register"]
+MAINTENANCE_ENDS = ["maint-off", "cluster-maint-off", "repair"]
+MOVES = ["move", "move-early"]
+DEFINITION_EVENTS = [*MOVES, "add", "add-ttl", "change", "register"]
 # The agent leaves the cluster during a `restart`, but not during a `crash`, after which it also starts again.
 AGENT_EVENTS = ["reload", "restart", "crash", "leave"]
 EVENTS = sorted({*PROCESS_STATES, *MAINTENANCE_EVENTS, *DEFINITION_EVENTS, *AGENT_EVENTS})
 BASIC_EVENTS = [it for it in EVENTS if it not in ("fail", "move-early", "add-ttl", "crash")]
+# An event has one step. The `wait` has several, so that it outlasts the graces of 30 s.
+STEP_S, WAIT_STEPS = 7, 5
 
 # Every run includes these common deploys.
 DEPLOYS = """
     plain,slow,defaults,api:move,wait
+    pair,slow,defaults,api:move,wait
+    plain,daily,defaults,api:hang,move,wait
+    plain,slow,defaults,api:stop,repair,wait
     plain,quick,defaults,api:move-early,start,wait
     plain,quick,defaults,api:move-early,wait
     pair,quick,defaults,api:maint-on,stop,maint-off,wait
@@ -41,7 +50,7 @@ DEPLOYS = """
 
 
 class Sequence(NamedTuple):
-    """A variant and its events. The last event may be `wait`, which lasts until the graces of 30 s have ended."""
+    """A variant and its events. The last event may be `wait`."""
 
     service: str
     check: str
@@ -65,13 +74,16 @@ class Sequence(NamedTuple):
         events = ["reload" if self.source == "file" and it in DEFINITION_EVENTS else it for it in self.events]
         return tuple((step, event) for step, event in enumerate(events) if event in AGENT_EVENTS)
 
-    def list_facts(self):
-        """Returns the words that describe the situation after the last event."""
-        facts = {*self[:-1], *self.events} - {"wait"}
+    def count_steps(self):
+        return sum(WAIT_STEPS if event == "wait" else 1 for event in self.events)
+
+    def list_facts(self, first_step=0):
+        """Returns the words that describe the situation after the last event, without the events of earlier steps."""
+        facts = {*self[:-1], *self.events[first_step:]} - {"wait"}
         facts.add("healthy" if find_process_state(self.events) == "up" else "unhealthy")
-        if facts & {"maint-off", "cluster-maint-off"}:
+        if facts & {*MAINTENANCE_ENDS}:
             facts.add("after-maintenance")
-        if is_in_maintenance(self.events, "maint") or is_in_maintenance(self.events, "cluster-maint"):
+        if is_in_any_maintenance(self.events):
             facts.add("in-maintenance")
         return facts
 
@@ -123,7 +135,9 @@ def is_possible(events):
 
 
 def is_possible_after(earlier, event):
-    if "leave" in earlier and event in ("maint-on", "maint-off", *DEFINITION_EVENTS, *AGENT_EVENTS):
+    if "leave" in earlier and event in ("maint-on", "maint-off", "repair", *DEFINITION_EVENTS, *AGENT_EVENTS):
+        return False
+    if event == "repair" and is_in_any_maintenance(earlier):
         return False
     if event in MAINTENANCE_EVENTS:
         kind, _, switch = event.rpartition("-")
@@ -133,6 +147,10 @@ def is_possible_after(earlier, event):
 
 def is_in_maintenance(events, kind):
     return events.count(f"{kind}-off") < events.count(f"{kind}-on")
+
+
+def is_in_any_maintenance(events):
+    return is_in_maintenance(events, "maint") or is_in_maintenance(events, "cluster-maint")
 
 
 def find_process_state(events):

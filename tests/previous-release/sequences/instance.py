@@ -8,10 +8,12 @@ import socket
 import time
 
 from agent import QTYPE_A, QTYPE_SRV, wait_until
-from generate import DEFINITION_EVENTS, PROCESS_STATES
+from generate import DEFINITION_EVENTS, MAINTENANCE_ENDS, MOVES, PROCESS_STATES, is_in_any_maintenance
 
 PEER_ADDRESS, FIRST_PORT = "127.0.0.9", 7000
 SLOW_RESPONSE_S = 3.5
+# The gate outlasts the second for which the catalog retains the address of an unhealthy instance.
+GATE_TIMEOUT = "1500ms"
 CHECK_FIELDS = {
     "quick": {"interval": "2s", "timeout": "1900ms"},
     "slow": {"interval": "2s", "timeout": "5500ms"},
@@ -33,6 +35,8 @@ class Instance:
         self.address, self.port = f"{client.address.rpartition('.')[0]}.{10 + number}", FIRST_PORT
         self.check_types, self.revision = {f"{self.name}.0": sequence.check}, 0
         self.states, self.listeners, self.checks, self.probes = {}, {}, [], 0
+        # The latest port on which the process has answered a probe with success. Each move raises the port.
+        self.passed_port = FIRST_PORT
         # The trace has one entry for each event. See `differences.compare_traces`.
         self.trace = []
 
@@ -57,7 +61,9 @@ class Instance:
     async def apply(self, event):
         """Returns the HTTP status, or `None` if the event needs no request for this instance."""
         state = self.states[self.port]
-        if event in ("move", "move-early"):
+        if event == "repair":
+            return await self.repair()
+        if event in MOVES:
             # The old process keeps its port and its state.
             self.port += 1
         await self.set_state(PROCESS_STATES.get(event, state))
@@ -78,6 +84,14 @@ class Instance:
         if event.startswith("cluster-maint-"):
             method = "PUT" if event == "cluster-maint-on" else "DELETE"
             return (await self.server.request(method, f"catalog/maintenance?node=client&service={self.name}"))[0]
+
+    async def repair(self):
+        await self.apply("maint-on")
+        await self.set_state("up")
+        results = self.trace[-1]["results"]
+        code, _ = await self.client.run_command(f"maint -disable -service {self.name}")
+        results["repaired-dns"] = await self.resolve(self.server)
+        return code
 
     async def register(self):
         service = {"name": self.name, "address": self.address, "port": self.port}
@@ -109,7 +123,10 @@ class Instance:
         with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.CancelledError):
             await reader.readuntil(b"\r\n\r\n")
             await asyncio.sleep(SLOW_RESPONSE_S if self.sequence.check == "slow" else 0)
-            state = self.states[writer.get_extra_info("sockname")[1]]
+            port = writer.get_extra_info("sockname")[1]
+            state = self.states[port]
+            if state == "up":
+                self.passed_port = max(self.passed_port, port)
             if state == "hanging":
                 await reader.read()
             elif state != "stopped":
@@ -131,6 +148,31 @@ class Instance:
                 step["results"]["call-result"] = result
         finally:
             step["call_s"] = round(time.monotonic() - start, 1)
+
+    async def record_gates(self, call):
+        """Runs the commands on which a deploy waits, as soon as the event's request has returned."""
+        events, results = self.sequence.events[: len(self.trace)], self.trace[-1]["results"]
+        await call
+        # The second gate would end a maintenance.
+        if "leave" in events or is_in_any_maintenance(events):
+            return
+        gates = [f"status -check {self.name}", f"maint -disable -wait -timeout {GATE_TIMEOUT} -service {self.name}"]
+        outcomes = await asyncio.gather(*(self.run_gate(self.client, it) for it in gates))
+        # After other events, the exit codes depend on the random offset of the regular runs.
+        if events[-1] in MOVES + MAINTENANCE_ENDS:
+            results["gate-status-exit"], results["gate-wait-exit"] = (code for code, _ in outcomes)
+
+    async def run_gate(self, agent, arguments):
+        """Runs a command, and records a violation if it passes a port on which no check has passed."""
+        step, port, (service, check, option, _, events) = self.trace[-1], self.port, self.sequence
+        has_peer = service in ("pair", "primary")
+        is_gate = arguments.startswith("maint") or not (has_peer or is_in_any_maintenance(events[: len(self.trace)]))
+        # A move does not change a TTL check, and a healthy `status` vouches for the new port.
+        is_exempt = check == "ttl" or option == "status"
+        code, output = await agent.run_command(arguments)
+        if code == "0" and self.passed_port < port and is_gate and not is_exempt:
+            step["violations"].append(arguments.replace(self.name, "NAME"))
+        return code, output
 
     async def record_sample(self, checks, sessions):
         self.checks = [it for it in checks if it["ServiceName"] == self.name]
@@ -155,7 +197,7 @@ class Instance:
         results = self.trace[-1]["results"]
         results["client-dns"] = await self.resolve(self.client)
         # With `-check`, the command prints the same table as without it.
-        results["status-exit"], table = await self.server.run_command(f"status -check {self.name}")
+        results["status-exit"], table = await self.run_gate(self.server, f"status -check {self.name}")
         has_failure = re.search(r"(?i)refused|no answer|closed|reset|unavailable|TTL expired|reported-fail", table)
         results["status-output"] = "failure" if has_failure else "no-failure"
         if self.sequence.service == "primary":

@@ -14,10 +14,11 @@ import time
 from pathlib import Path
 
 from agent import Agent, wait_until
-from generate import DEFINITION_EVENTS, DEPLOYS, Sequence
+from generate import DEFINITION_EVENTS, DEPLOYS, MOVES, STEP_S, Sequence
 from instance import Instance
 
-TICK_S, STEP_TICKS, WAIT_STEPS = 0.5, 14, 5
+STEP_TICKS = 14
+TICK_S = STEP_S / STEP_TICKS
 # The commands run late in a step, when most checks have reacted to its event.
 COMMAND_TICK, TTL_UPDATE_TICKS = 11, (4, 8, 12)
 # The events of a step are spread out, so that a request does not wait for those of other sequences.
@@ -27,10 +28,11 @@ RUNNING_SITES_MIN, RUNNING_SITES_MAX = 3, 14
 
 
 def play(binaries, sequences, skips_similar):
-    """Returns a tuple of the sequence, the old trace and the new trace for each sequence, in any order.
+    """Returns a tuple of the sequence and the trace of each binary for each sequence, in any order.
 
     With `skips_similar`, a site runs the commands for only one of the instances that look the same in DNS and in the
-    health API. The commands would otherwise need half of the CPU time.
+    health API. It runs the gates only after a move, since they cannot violate their rule before. The commands would
+    otherwise need most of the CPU time.
     """
     futures = []
     with concurrent.futures.ThreadPoolExecutor(RUNNING_SITES_MAX) as pool:
@@ -57,20 +59,16 @@ def is_overloaded():
 def assign_sites(sequences, skips_similar=False):
     """Returns the sequences of each site, with the longest site first."""
     groups, size = {}, 45 if skips_similar else 14
-    for sequence in sorted(sequences, key=count_steps, reverse=True):
+    for sequence in sorted(sequences, key=Sequence.count_steps, reverse=True):
         groups.setdefault(sequence.list_agent_events(), []).append(sequence)
     sites = [group[start : start + size] for group in groups.values() for start in range(0, len(group), size)]
-    return sorted(sites, key=lambda it: -count_steps(it[0]))
+    return sorted(sites, key=lambda it: -it[0].count_steps())
 
 
 def estimate_cpu_s(site, skips_similar=False):
     """The factors were measured with debug builds."""
-    steps = [count_steps(it) for it in site]
-    return 1.2 + 0.35 * max(steps) + 0.04 * sum(steps) + (0.1 if skips_similar else 0.3) * len(site)
-
-
-def count_steps(sequence):
-    return sum(WAIT_STEPS if event == "wait" else 1 for event in sequence.events)
+    steps = [it.count_steps() for it in site]
+    return 1.2 + 0.35 * max(steps) + 0.04 * sum(steps) + (0.3 if skips_similar else 1) * len(site)
 
 
 def run_site(binaries, sequences, skips_similar):
@@ -94,7 +92,7 @@ class Cluster:
         self.client = Agent(binary, f"{network}.2", directory, ["-node", "client", "-retry-join", f"{network}.1"])
         self.instances = [Instance(it, number, self.server, self.client) for number, it in enumerate(sequences)]
         self.agent_events = dict(sequences[0].list_agent_events())
-        self.active, self.tasks, self.agent_call = self.instances, [], None
+        self.active, self.tasks, self.gates, self.agent_call = self.instances, [], [], None
 
     async def start(self):
         await self.server.start()
@@ -115,19 +113,22 @@ class Cluster:
         await wait_until(is_passing)
         await run_all(it.add_peer_and_session() for it in self.instances)
 
-    async def begin_step(self, step):
-        self.active = [it for it in self.instances if step < count_steps(it.sequence)]
+    async def begin_step(self, step, skips_similar):
+        self.active = [it for it in self.instances if step < it.sequence.count_steps()]
         events = {it: it.sequence.events[step] for it in self.active if step < len(it.sequence.events)}
         if step in self.agent_events:
             await run_all(it.apply(event) for it, event in events.items() if event in DEFINITION_EVENTS)
             self.agent_call = self.spawn(self.client.apply(self.agent_events[step]))
         for number, (instance, event) in enumerate(events.items()):
             instance.probes = 0
-            instance.trace.append({"samples": [], "results": {}, "probes": 0})
+            instance.trace.append({"samples": [], "results": {}, "probes": 0, "violations": []})
             if step in self.agent_events:
-                self.spawn(instance.record_call(self.agent_call, 0))
+                call = self.spawn(instance.record_call(self.agent_call, 0))
             else:
-                self.spawn(instance.record_call(instance.apply(event), number * EVENT_PAUSE_S))
+                call = self.spawn(instance.record_call(instance.apply(event), number * EVENT_PAUSE_S))
+            has_moved = any(it in MOVES for it in instance.sequence.events[: step + 1])
+            if event != "wait" and (has_moved or not skips_similar):
+                self.gates.append(self.spawn(instance.record_gates(call)))
 
     async def sample(self, tick):
         # The wait has half as many samples, which also doubles its margins.
@@ -164,8 +165,8 @@ async def play_site(directory, binaries, names, skips_similar):
     clusters = [Cluster(binary, f"127.0.{number}", directory, sequences) for number, binary in enumerate(binaries, 1)]
     await run_all(it.start() for it in clusters)
     await run_all(it.register() for it in clusters)
-    for step in range(max(map(count_steps, sequences))):
-        await run_all(it.begin_step(step) for it in clusters)
+    for step in range(max(map(Sequence.count_steps, sequences))):
+        await run_all(it.begin_step(step, skips_similar) for it in clusters)
         start = time.monotonic()
         for tick in range(1, STEP_TICKS + 1):
             # Late samples keep a distance, so that a short state never looks like a long one.
@@ -174,6 +175,8 @@ async def play_site(directory, binaries, names, skips_similar):
             if tick == COMMAND_TICK:
                 commands = asyncio.create_task(run_commands(clusters, step, skips_similar))
         await run_all([commands, *(it.agent_call for it in clusters if it.agent_call)])
+        # A late gate would end the maintenance of the next step.
+        await run_all(gate for it in clusters for gate in it.gates)
     return await run_all(it.finish() for it in clusters)
 
 
@@ -182,7 +185,7 @@ async def run_commands(clusters, step, skips_similar):
     seen = set()
     for pair in zip(*(it.active for it in clusters), strict=True):
         sequence = pair[0].sequence
-        if step + 1 == count_steps(sequence) or sequence.events[step + 1 :] == ("wait",):
+        if step + 1 == sequence.count_steps() or sequence.events[step + 1 :] == ("wait",):
             appearance = tuple(it.describe_appearance() for it in pair)
             if not skips_similar or appearance not in seen or str(sequence) in DEPLOYS:
                 seen.add(appearance)
