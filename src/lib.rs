@@ -70,7 +70,7 @@
 //!
 //! | crate | module | responsibility |
 //! |---|---|---|
-//! | [base](lictor_base) | `util` | utilities for text, errors, backoff and rate limits |
+//! | [base](lictor_base) | `util` | utilities for text, patterns, errors, backoff and rate limits |
 //! | | `model` | shared types: names, numbers, time, limits, nodes, services, checks |
 //! | | `supervise` | catches panics and restarts the task that panicked |
 //! | | `problems` | the agent's current problems, which components raise and end |

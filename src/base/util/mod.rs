@@ -6,6 +6,7 @@ pub mod config_error;
 pub mod error_chain;
 pub mod list;
 pub mod lock;
+pub mod pattern;
 pub mod rate;
 pub mod redact;
 pub mod secret_name;

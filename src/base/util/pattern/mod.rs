@@ -1,0 +1,100 @@
+//! Compiles the regular expressions that users supply, in the syntax of the `regex` crate or of Go.
+//!
+//! The `regex` crate has precedence: a pattern that it accepts has its meaning, in which `\w`,
+//! `\d`, `\s` and `\b` are Unicode-aware. Any other pattern is translated from Go's syntax, which
+//! Consul uses. It then has Go's meaning throughout, in which those escapes are ASCII-only.
+
+mod go_syntax;
+
+use regex::{Captures, Regex, RegexBuilder};
+
+/// A compiled regular expression, with the text that the user wrote.
+#[derive(Clone, Debug)]
+pub struct Pattern {
+    regex: Regex,
+    /// The user's text, if `regex` was compiled from a translation of it.
+    original: Option<Box<str>>,
+}
+
+/// A pattern is invalid or exceeds a limit. The message has the same form as Consul's.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("error parsing regexp: {reason}: `{text}`")]
+pub struct PatternError {
+    /// The pattern as the user wrote it.
+    pub text: String,
+    reason: String,
+}
+
+impl Pattern {
+    /// Compiles a pattern. `bytes_max` limits its compiled size, and separately its match cache.
+    ///
+    /// # Errors
+    /// Returns an error if the pattern is invalid in both syntaxes, or is too large.
+    pub fn new(text: &str, bytes_max: usize) -> Result<Self, PatternError> {
+        Self::with_depth_max(text, bytes_max, DEFAULT_DEPTH_MAX)
+    }
+
+    /// Compiles a pattern like [`Self::new`], with a limit on its nesting.
+    ///
+    /// # Errors
+    /// Returns an error if the pattern is invalid in both syntaxes, or exceeds a limit.
+    pub fn with_depth_max(
+        text: &str,
+        bytes_max: usize,
+        depth_max: u32,
+    ) -> Result<Self, PatternError> {
+        let build = |text: &str| {
+            let mut builder = RegexBuilder::new(text);
+            builder.size_limit(bytes_max).dfa_size_limit(bytes_max).nest_limit(depth_max).build()
+        };
+        let invalid = |reason: &str| PatternError { text: text.into(), reason: reason.into() };
+        match build(text) {
+            Ok(regex) => Ok(Self { regex, original: None }),
+            Err(regex::Error::Syntax(_)) => {
+                let translation = go_syntax::translate(text).map_err(invalid)?;
+                let regex = build(&translation).map_err(|error| invalid(&describe(&error)))?;
+                Ok(Self { regex, original: Some(text.into()) })
+            }
+            Err(error) => Err(invalid(&describe(&error))),
+        }
+    }
+
+    /// Returns the pattern as the user wrote it.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        self.original.as_deref().unwrap_or(self.regex.as_str())
+    }
+
+    /// Returns the equivalent in the syntax of the `regex` crate, if the pattern needed a
+    /// translation. Agents older than 0.19.0 can compile only that form.
+    #[must_use]
+    pub fn translation(&self) -> Option<&str> {
+        self.original.is_some().then(|| self.regex.as_str())
+    }
+
+    /// Returns whether the pattern matches anywhere in `subject`.
+    #[must_use]
+    pub fn is_match(&self, subject: &str) -> bool {
+        self.regex.is_match(subject)
+    }
+
+    /// Returns the groups of the leftmost match. Access them by number, because a translation does
+    /// not preserve their names.
+    #[must_use]
+    pub fn captures<'a>(&self, subject: &'a str) -> Option<Captures<'a>> {
+        self.regex.captures(subject)
+    }
+}
+
+/// Returns the reason from the last line of the error. The other lines mark its position.
+fn describe(error: &regex::Error) -> String {
+    let message = error.to_string();
+    let last = message.lines().last().unwrap_or_default();
+    last.trim_start_matches("error: ").trim_end_matches('.').to_owned()
+}
+
+/// The default of the `regex` crate.
+const DEFAULT_DEPTH_MAX: u32 = 250;
+
+#[cfg(test)]
+mod tests;
