@@ -1,7 +1,7 @@
 //! Implements `lictor members`, which prints the cluster's members as a table.
 
 use clap::Args;
-use regex::Regex;
+use lictor_base::util::pattern::Pattern;
 
 use crate::api::agent::AgentMember;
 use crate::client::ApiRequest;
@@ -36,7 +36,7 @@ pub(crate) struct Flags {
 
 /// Prints the members. Exits with 2 if none matches, as scripts written for Consul expect.
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    let status = Regex::new(&flags.status)
+    let status = Pattern::new(&flags.status, STATUS_PATTERN_BYTES_MAX)
         .map_err(|error| CliError::Message(format!("Failed to compile status regexp: {error}")))?;
     let client = flags.listing.open_client(output)?;
     let segment = flags.segment.clone().unwrap_or_else(|| "_all".to_owned());
@@ -113,3 +113,6 @@ fn render_table(
     let rows: Vec<_> = std::iter::once(row(heading)).chain(rows).collect();
     render_with_state_column(&rows, 2, palette)
 }
+
+/// Memory limit for the compiled regular expression of `-status`.
+const STATUS_PATTERN_BYTES_MAX: usize = 10 * 1024 * 1024;

@@ -534,7 +534,8 @@ http_files! {
     filter_nodes hand_written hand_written_ours held_back_body indexes internal_ui keyring kv_bytes
     kv_cas kv_lock kv_lock_delay kv_raw kv_recurse_keys long_texts maintenance maintenance_acl
     maintenance_replace_checks mesh mesh_kept mesh_newer methods not_unicode null_values operator
-    operator_ours overview prepared_peers prepared_queries pretty read_parameters request_limits
+    operator_ours overview prepared_peers prepared_queries pretty read_parameters
+    regular_expressions request_limits
     select selection_fields session_blocking session_checks session_numbers session_refused
     session_type_checks skip_node_update snapshot status tagged_addresses txn_errors txn_newer
     typed_addresses unread_body

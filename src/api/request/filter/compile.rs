@@ -5,7 +5,7 @@ use std::fmt;
 use lictor_base::model::limits::{
     FILTER_PATTERN_BYTES_MAX, FILTER_PATTERN_DEPTH_MAX, FILTER_PATTERNS_MAX,
 };
-use regex::{Regex, RegexBuilder};
+use lictor_base::util::pattern::Pattern;
 
 use crate::request::call::parse_bool;
 use crate::request::filter::error::FilterError;
@@ -47,7 +47,7 @@ pub(in crate::request::filter) enum FilterPredicate {
     Contains(String),
     Empty,
     /// The regular expression matches somewhere in the value.
-    Matches(Regex),
+    Matches(Pattern),
 }
 
 impl fmt::Display for CompiledComparison {
@@ -178,7 +178,9 @@ fn compile_predicate(
             | FieldKind::ObjectList(_),
         ) => Ok(FilterPredicate::Empty),
         (OperatorKind::Matches, FieldKind::Str) => {
-            compile_regex(value).map(FilterPredicate::Matches)
+            Pattern::with_depth_max(value, FILTER_PATTERN_BYTES_MAX, FILTER_PATTERN_DEPTH_MAX)
+                .map(FilterPredicate::Matches)
+                .map_err(FilterError::InvalidPattern)
         }
         (
             OperatorKind::Equal | OperatorKind::In | OperatorKind::Empty | OperatorKind::Matches,
@@ -188,22 +190,6 @@ fn compile_predicate(
             selector: selector(),
         }),
     }
-}
-
-fn compile_regex(text: &str) -> Result<Regex, FilterError> {
-    let built = RegexBuilder::new(text)
-        .size_limit(FILTER_PATTERN_BYTES_MAX)
-        .dfa_size_limit(FILTER_PATTERN_BYTES_MAX)
-        .nest_limit(FILTER_PATTERN_DEPTH_MAX)
-        .build();
-    built.map_err(|error| {
-        let message = error.to_string();
-        // The regex crate's error message has the reason on its last line, below a diagram of the
-        // error's position.
-        let last = message.lines().last().unwrap_or_default();
-        let reason = last.strip_prefix("error: ").unwrap_or(last).to_owned();
-        FilterError::InvalidPattern { pattern: text.to_owned(), reason }
-    })
 }
 
 impl FilterPredicate {

@@ -6,6 +6,7 @@ use std::fmt;
 use lictor_base::model::limits::{
     FILTER_BYTES_MAX, FILTER_COMPARISONS_MAX, FILTER_DEPTH_MAX, FILTER_PATTERNS_MAX,
 };
+use lictor_base::util::pattern::PatternError;
 
 /// The reason why a filter expression is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,8 +46,8 @@ pub enum FilterError {
         reason: String,
     },
     /// The regular expression is invalid or needs too much memory.
-    #[error("Failed to compile regular expression {pattern:?}: error parsing regexp: {reason}")]
-    InvalidPattern { pattern: String, reason: String },
+    #[error("Failed to compile regular expression {:?}: {}", .0.text, .0)]
+    InvalidPattern(PatternError),
 }
 
 /// A position in a filter expression.

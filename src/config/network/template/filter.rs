@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 use lictor_base::model::limits::TEMPLATE_REGEXP_COMPILED_BYTES_MAX;
+use lictor_base::util::pattern::Pattern;
 use nix::net::if_::InterfaceFlags;
-use regex::{Regex, RegexBuilder};
 
 use crate::network::template::interfaces::InterfaceAddress;
 use crate::network::template::reserved::{NON_FORWARDABLE, SPECIAL_PURPOSE, rfc_networks};
@@ -128,10 +128,8 @@ fn parse_network(text: &str) -> Result<IpNet, String> {
     network.ok_or_else(|| format!("`{text}` is not a network such as `10.0.0.0/8`"))
 }
 
-fn compile_regex(text: &str) -> Result<Regex, String> {
-    let mut builder = RegexBuilder::new(text);
-    let built = builder.size_limit(TEMPLATE_REGEXP_COMPILED_BYTES_MAX).build();
-    built.map_err(|_| format!("`{text}` is not a valid regular expression, or is too large"))
+fn compile_regex(text: &str) -> Result<Pattern, String> {
+    Pattern::new(text, TEMPLATE_REGEXP_COMPILED_BYTES_MAX).map_err(|error| error.to_string())
 }
 
 /// The parsed argument of a filter such as `include "flags" "up|forwardable"`. An address matches

@@ -243,8 +243,8 @@ fn selectors_operators_and_values_are_type_checked() {
             Service.Port == "0x50" or Service.Port == "0_12" or Service.Port == "+0b1" or Service.Port == "-0o7"
             fault: Failed to coerce value "yes" for selector "Service.EnableTagOverride": strconv.ParseBool: parsing "yes": invalid syntax
             Service.EnableTagOverride == "T"
-            fault: Failed to compile regular expression "(": error parsing regexp: unclosed group
-            fault: Failed to compile regular expression "(?=x)": error parsing regexp: look-around, including look-ahead and look-behind, is not supported"#]],
+            fault: Failed to compile regular expression "(": error parsing regexp: missing closing ): `(`
+            fault: Failed to compile regular expression "(?=x)": error parsing regexp: invalid or unsupported Perl syntax: `(?=x)`"#]],
     );
 }
 
@@ -320,7 +320,7 @@ fn limits_are_enforced_early() {
             fault: 1:8193 (8192): the filter has more than 512 comparisons
             fault: the filter has more than 16 regular expressions
             fault: the filter is 16395 bytes long, the maximum is 16384
-            fault: Failed to compile regular expression "(((a{99}){99}){99}){99}": error parsing regexp: Compiled regex exceeds size limit of 262144 bytes.
-            fault: Failed to compile regular expression "((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((a))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))": error parsing regexp: exceed the maximum number of nested parentheses/brackets (64)"#]],
+            fault: Failed to compile regular expression "(((a{99}){99}){99}){99}": error parsing regexp: Compiled regex exceeds size limit of 262144 bytes: `(((a{99}){99}){99}){99}`
+            fault: Failed to compile regular expression "((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((a))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))": error parsing regexp: exceed the maximum number of nested parentheses/brackets (64): `((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((a))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))`"#]],
     );
 }

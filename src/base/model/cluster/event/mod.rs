@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use regex::{Regex, RegexBuilder};
-
 use crate::model::limits::{EVENT_BYTES_MAX, EVENT_REGEX_BYTES_MAX};
+use crate::util::pattern::{Pattern, PatternError};
 
 #[derive(Clone, Debug)]
 pub struct UserEvent {
@@ -23,11 +22,11 @@ pub struct UserEvent {
 /// unanchored.
 #[derive(Clone, Debug, Default)]
 pub struct EventFilter {
-    node: Option<Regex>,
+    node: Option<Pattern>,
     /// Must match one of the agent's services.
-    service: Option<Regex>,
+    service: Option<Pattern>,
     /// Must match one of the tags of the matching service.
-    tag: Option<Regex>,
+    tag: Option<Pattern>,
 }
 
 /// An error that prevents an event from being fired. The messages match Consul's.
@@ -40,7 +39,7 @@ pub enum EventError {
     InvalidPattern {
         /// Name of the invalid filter, such as `node`.
         field: &'static str,
-        reason: String,
+        error: PatternError,
     },
     /// The event does not fit in a gossip datagram alongside other messages.
     TooLarge,
@@ -53,8 +52,8 @@ impl fmt::Display for EventError {
             Self::TagWithoutService => {
                 out.write_str("Cannot provide tag filter without service filter")
             }
-            Self::InvalidPattern { field, reason } => {
-                write!(out, "Invalid {field} filter: error parsing regexp: {reason}")
+            Self::InvalidPattern { field, error } => {
+                write!(out, "Invalid {field} filter: {error}")
             }
             Self::TooLarge => write!(
                 out,
@@ -96,6 +95,12 @@ impl EventFilter {
     #[must_use]
     pub fn tag(&self) -> &str {
         pattern_str(self.tag.as_ref())
+    }
+
+    /// Returns the [`Pattern::translation`] of the node, service and tag patterns.
+    #[must_use]
+    pub fn translations(&self) -> [Option<&str>; 3] {
+        [&self.node, &self.service, &self.tag].map(|pattern| pattern.as_ref()?.translation())
     }
 
     #[must_use]
@@ -150,31 +155,23 @@ impl UserEvent {
 
     /// Returns the size in bytes that the event would have in Consul's gossip (Serf). There the
     /// name is encoded twice, in Serf's envelope and in Consul's payload, and the other fields add
-    /// `FRAME_BYTES`.
+    /// `FRAME_BYTES`. The translation of a pattern counts too, because it is also gossiped.
     fn serf_message_size(&self) -> usize {
         let filter = [self.filter.node(), self.filter.service(), self.filter.tag()];
-        let non_empty = filter.iter().filter(|text| !text.is_empty());
+        let translations = self.filter.translations().into_iter().flatten();
+        let non_empty = filter.into_iter().chain(translations).filter(|text| !text.is_empty());
         let filters: usize = non_empty.map(|text| text.len() + FILTER_FRAME_BYTES).sum();
         self.name.len() * 2 + self.payload.len() + filters + FRAME_BYTES
     }
 }
 
-fn compile_pattern(field: &'static str, text: &str) -> Result<Option<Regex>, EventError> {
-    if text.is_empty() {
-        return Ok(None);
-    }
-    let built = RegexBuilder::new(text).size_limit(EVENT_REGEX_BYTES_MAX).build();
-    built.map(Some).map_err(|error| {
-        // A regex syntax error spans several lines. Only the last gives the reason; the others show
-        // the position in the pattern.
-        let text = error.to_string();
-        let reason = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        EventError::InvalidPattern { field, reason: reason.to_owned() }
-    })
+fn compile_pattern(field: &'static str, text: &str) -> Result<Option<Pattern>, EventError> {
+    let pattern = (!text.is_empty()).then(|| Pattern::new(text, EVENT_REGEX_BYTES_MAX));
+    pattern.transpose().map_err(|error| EventError::InvalidPattern { field, error })
 }
 
-fn pattern_str(pattern: Option<&Regex>) -> &str {
-    pattern.map_or("", Regex::as_str)
+fn pattern_str(pattern: Option<&Pattern>) -> &str {
+    pattern.map_or("", Pattern::as_str)
 }
 
 /// Size of an event message without its name, payload and filters, as measured on Consul 1.8.7.

@@ -47,7 +47,7 @@ fn invalid_filter_is_named_in_error() {
     let error = |node, service, tag| EventFilter::new(node, service, tag).unwrap_err().to_string();
     assert_eq!(
         error("[bad", "", ""),
-        "Invalid node filter: error parsing regexp: unclosed character class"
+        "Invalid node filter: error parsing regexp: missing closing ]: `[bad`"
     );
     assert!(error("", "(", "").starts_with("Invalid service filter: "));
     assert!(error("", "x", "*").starts_with("Invalid tag filter: "));

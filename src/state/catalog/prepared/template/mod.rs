@@ -4,7 +4,7 @@ use std::fmt;
 
 use lictor_base::model::limits::QUERY_REGEXP_COMPILED_BYTES_MAX;
 use lictor_base::model::prepared_query::{PreparedQuery, ServiceQuery};
-use regex::{Regex, RegexBuilder};
+use lictor_base::util::pattern::{Pattern, PatternError};
 
 use crate::catalog::prepared::interpolation::{
     InterpolatedString, InterpolationError, InterpolationScope,
@@ -16,7 +16,7 @@ pub(in crate::catalog::prepared) struct CompiledTemplate {
     /// in the order in which `ServiceQuery::visit_strings` visits them.
     strings: Vec<InterpolatedString>,
     /// Matched against the requested name to provide the groups for `match(n)`.
-    regexp: Option<Regex>,
+    regexp: Option<Pattern>,
 }
 
 /// An error from compiling or rendering a template. `Display` produces Consul's messages.
@@ -24,12 +24,12 @@ pub(in crate::catalog::prepared) struct CompiledTemplate {
 pub enum TemplateError {
     /// The regular expression is invalid, or its compiled size exceeds
     /// [`QUERY_REGEXP_COMPILED_BYTES_MAX`].
-    Regexp(String),
+    Regexp(PatternError),
     /// A string field has a syntax error.
     Format { text: String, field_path: String, reason: String },
     /// A string field cannot be evaluated.
     Evaluation { text: String, field_path: String, reason: String },
-    /// The template was stored by another version and uses features that this version lacks.
+    /// The template was compiled for a query with fewer strings.
     Uncompiled,
     /// The template was requested by ID, so there is no name to render it with.
     ById,
@@ -38,7 +38,7 @@ pub enum TemplateError {
 impl fmt::Display for TemplateError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Regexp(reason) => write!(out, "Bad Regexp: error parsing regexp: {reason}"),
+            Self::Regexp(error) => write!(out, "Bad Regexp: {error}"),
             Self::Format { text, field_path, reason } => {
                 write!(out, "Bad format '{text}' in Service{field_path}: {reason}")
             }
@@ -70,7 +70,8 @@ impl CompiledTemplate {
             Ok(())
         })?;
         let pattern = Some(query.template.regexp.as_str()).filter(|regexp| !regexp.is_empty());
-        let regexp = pattern.map(compile_regexp).transpose()?;
+        let regexp = pattern.map(|text| Pattern::new(text, QUERY_REGEXP_COMPILED_BYTES_MAX));
+        let regexp = regexp.transpose().map_err(TemplateError::Regexp)?;
         let template = Self { strings, regexp };
         template.render(query, &query.name)?;
         Ok(template)
@@ -112,19 +113,6 @@ fn to_template_error(cause: &InterpolationError, field_path: &str, text: &str) -
         | InterpolationError::Overflow
         | InterpolationError::TooLong => TemplateError::Evaluation { text, field_path, reason },
     }
-}
-
-fn compile_regexp(text: &str) -> Result<Regex, TemplateError> {
-    let mut builder = RegexBuilder::new(text);
-    builder.size_limit(QUERY_REGEXP_COMPILED_BYTES_MAX);
-    builder.dfa_size_limit(QUERY_REGEXP_COMPILED_BYTES_MAX);
-    builder.build().map_err(|error| {
-        let message = error.to_string();
-        // The `regex` crate's message starts with a multi-line diagram of the error's position.
-        // Keep only the last line, which has the reason.
-        let last = message.lines().last().unwrap_or_default();
-        TemplateError::Regexp(format!("{}: `{text}`", last.trim_start_matches("error: ")))
-    })
 }
 
 #[cfg(test)]

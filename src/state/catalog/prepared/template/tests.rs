@@ -208,10 +208,10 @@ fn invalid_regexps_are_rejected() {
         let query = template_query("abc", regexp, ServiceQuery::default());
         CompiledTemplate::compile(&query).unwrap_err().to_string()
     };
-    expect!["Bad Regexp: error parsing regexp: unclosed group: `(`"].assert_eq(&error("("));
-    expect!["Bad Regexp: error parsing regexp: Compiled regex exceeds size limit of 262144 bytes.: `((a{99}){99}){99}`"]
+    expect!["Bad Regexp: error parsing regexp: missing closing ): `(`"].assert_eq(&error("("));
+    expect!["Bad Regexp: error parsing regexp: Compiled regex exceeds size limit of 262144 bytes: `((a{99}){99}){99}`"]
         .assert_eq(&error("((a{99}){99}){99}"));
-    expect!["Bad Regexp: error parsing regexp: look-around, including look-ahead and look-behind, is not supported: `(?=a)`"]
+    expect!["Bad Regexp: error parsing regexp: invalid or unsupported Perl syntax: `(?=a)`"]
         .assert_eq(&error("(?=a)"));
 }
 
