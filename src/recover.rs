@@ -36,6 +36,9 @@ fn recover_from_file(
     for skipped in &archive.provenance.skipped {
         output.print_diagnostic(&format!("Left out: {skipped}"));
     }
+    for warning in archive.catalog.describe_unusable_queries() {
+        output.print_diagnostic(&warning);
+    }
     let time = archive.meta.time().map(|time| format!(" of {time}")).unwrap_or_default();
     let settings = archive.meta.recovery.clone();
     let warning = describe_lost_failovers(archive.catalog.failover_records().keys());

@@ -64,7 +64,8 @@ pub(crate) async fn restore_snapshot(
     // A failed upload also makes decoding fail, so report the upload error, which is the cause,
     // first.
     pumped?;
-    let ValidatedSnapshot { index, provenance, commands, has_check_settings } = decoded?;
+    let ValidatedSnapshot { index, provenance, commands, has_check_settings, query_warnings } =
+        decoded?;
     tracing::info!(index, parts = commands.len() - 1, "restoring a snapshot");
     let started = Instant::now();
     let node = call.origin_agent_node(&api.options);
@@ -94,6 +95,14 @@ pub(crate) async fn restore_snapshot(
         let fields = "`Interval`, `Timeout` and `ExposedPort` of checks";
         lines.push(format!("Left out: {fields}: not all servers are known to support them\n"));
     }
+    if !query_warnings.is_empty() {
+        let count = query_warnings.len();
+        tracing::warn!(
+            count,
+            "restored prepared queries that cannot run; `lictor snapshot inspect` names them"
+        );
+    }
+    lines.extend(query_warnings.into_iter().map(|line| line + "\n"));
     for SkippedRecords { kind, count, reason, .. } in &provenance.skipped {
         tracing::info!(kind, count, reason, "skipped records of the snapshot");
     }
@@ -128,6 +137,7 @@ struct ValidatedSnapshot {
     /// The chunks of the serialized catalog, then the command that commits them.
     commands: Vec<Command>,
     has_check_settings: bool,
+    query_warnings: Vec<String>,
 }
 
 /// Decodes and validates an uploaded snapshot, and serializes its catalog into chunks for Raft. The
@@ -160,6 +170,7 @@ fn decode_snapshot(
         provenance,
         commands: commands.map_err(ArchiveError::Io).map_err(refused)?,
         has_check_settings: catalog.has_check_settings(),
+        query_warnings: catalog.describe_unusable_queries(),
     })
 }
 

@@ -217,6 +217,9 @@ fn inspect(flags: &InspectFlags, output: &mut Output) -> Result<(), CliError> {
         open_snapshot_or_state_file(Path::new(file), output)?,
         VERIFY_ERROR_CONTEXT,
     )?;
+    for warning in catalog.describe_unusable_queries() {
+        output.print_diagnostic(&warning);
+    }
     let tables = archive::table_stats(&catalog);
     let filter = flags.kvfilter.as_deref().unwrap_or_default();
     let prefixes =

@@ -45,9 +45,9 @@ pub(in crate::catalog) struct CompiledQuery {
 #[derive(Clone, Debug)]
 enum QueryForm {
     Plain(Arc<InstanceFilter>),
-    /// A prepared query template, which is rendered for each requested name. `None` if another
-    /// lictor version stored it and this one cannot compile it.
-    Template(Option<Box<CompiledTemplate>>),
+    /// A prepared query template, which is rendered for each requested name. It holds an error if
+    /// it came from a snapshot or from another version, and this version cannot compile it.
+    Template(Box<Result<CompiledTemplate, TemplateError>>),
 }
 
 /// A prepared query that is ready to execute: looked up by ID or name and, if it is a template,
@@ -101,11 +101,22 @@ pub fn validate_template(query: &PreparedQuery) -> Result<(), TemplateError> {
 impl CompiledQuery {
     pub(in crate::catalog) fn new(query: Arc<PreparedQuery>) -> Self {
         let form = if query.is_template() {
-            QueryForm::Template(CompiledTemplate::compile(&query).ok().map(Box::new))
+            QueryForm::Template(Box::new(CompiledTemplate::compile(&query)))
         } else {
             QueryForm::Plain(Arc::new(InstanceFilter::new(&query.service)))
         };
         Self { query, form }
+    }
+
+    /// Returns why the query cannot find local instances, whatever the catalog contains.
+    fn unusable_reason(&self) -> Option<String> {
+        if let QueryForm::Template(template) = &self.form
+            && let Err(error) = &**template
+        {
+            return Some(format!("cannot run: {error}"));
+        }
+        let scope = self.query.service.unsupported_scope()?;
+        Some(format!("finds no local instance, because it names a {scope}"))
     }
 
     /// Resolves the query for `name`, rendering its template if it has one.
@@ -119,7 +130,7 @@ impl CompiledQuery {
                     origin: QueryOrigin::Stored,
                 });
             }
-            QueryForm::Template(template) => template.as_ref().ok_or(TemplateError::Uncompiled)?,
+            QueryForm::Template(template) => (**template).as_ref().map_err(Clone::clone)?,
         };
         let service = template.render(&query, name)?;
         let name_suffix =
@@ -136,6 +147,18 @@ impl Catalog {
     /// Returns all prepared queries, ordered by ID.
     pub fn prepared_queries(&self) -> impl Iterator<Item = &Arc<PreparedQuery>> {
         self.prepared_queries.values().map(|prepared| &prepared.query)
+    }
+
+    /// Returns a one-line warning for each query that this version stores but cannot run. The API
+    /// rejects an invalid template, but a snapshot may contain one.
+    #[must_use]
+    pub fn describe_unusable_queries(&self) -> Vec<String> {
+        let warnings = self.prepared_queries.values().filter_map(|prepared| {
+            let PreparedQuery { id, name, .. } = &*prepared.query;
+            let reason = prepared.unusable_reason()?;
+            Some(format!("Warning: the prepared query `{name}` ({id}) {reason}"))
+        });
+        warnings.map(|line| line.replace(char::is_control, " ")).collect()
     }
 
     /// Returns a stored query without rendering its template.

@@ -32,7 +32,8 @@ pub(super) fn drop_dangling_sessions(catalog: &mut Catalog, provenance: &mut Arc
     }
     for (_, query) in before.prepared_sessions.iter().filter(|(id, _)| is_gone(id)) {
         catalog.remove_prepared_query(query);
-        provenance.count_skipped_record("prepared queries", "their session is left out", None);
+        let name = before.prepared_query(query).map(|it| format!("`{}` ({query})", it.name));
+        provenance.count_skipped_record("prepared queries", "their session is left out", name);
     }
 }
 

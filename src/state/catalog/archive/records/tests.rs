@@ -182,7 +182,7 @@ fn dangling_references_are_dropped() {
         left out services (1): lictor cannot store them: `nameless` (Service: Service: a name must not be empty)
         left out checks (1): lictor cannot store them: `c` (its service is left out)
         left out sessions (1): their node or one of their checks is critical or was left out: `s`
-        left out prepared queries (1): their session is left out
+        left out prepared queries (1): their session is left out: `` (aaaaaaaa-0000-4000-8000-000000000006)
         left out auth methods of tokens (1): the method is not in the snapshot; the tokens are kept, but cannot log out"#]],
     );
 }
@@ -232,13 +232,34 @@ fn unportable_templates_are_hidden_from_consul() {
         });
         consul_compat::consul_accepts_prepared_query(&PreparedQuery::unpack(&query.pack()).unwrap())
     };
-    for regexp in ["", r"^geo-(.*?)-([^\-]+?)$", r"(?i)(?:\w{1,63})\.[a-z]+"] {
+    for regexp in ["", r"^([\w-.]+)-{id}$", r"^geo-(.*?)-([^\-]+?)$", r"(?i)(?:\w{1,63})\.[a-z]+"] {
         assert!(accepts(regexp, "${match(1)}-${name.suffix}"), "{regexp}");
     }
     for regexp in ["(?x)a", "(?<n>a)", r"\p{Emoji}", "a**", "a{1001}", "(a{40}){40,}", "[a[b]]"] {
         assert!(!accepts(regexp, "web"), "{regexp}");
     }
     assert!(!accepts("", "${1 / 0}"));
+}
+
+#[test]
+fn queries_that_cannot_run_are_named() {
+    let lines = r#"7 {"ID": "@1", "Name": "go", "Template": {"Type": "name_prefix_match", "Regexp": "[\\w-.]{id}"}, "Service": {"Service": "web"}}
+        7 {"ID": "@2", "Name": "large", "Template": {"Type": "name_prefix_match", "Regexp": "\\pL{999}\n"}, "Service": {"Service": "web"}}
+        7 {"ID": "@3", "Name": "real", "Template": {"Type": "name_prefix_match"}, "Service": {"Service": "${1.5}"}}
+        7 {"ID": "@4", "Service": {"Service": "web", "Peer": "other"}}"#;
+    let (catalog, _) = load(&mut build_state_file(lines).as_slice(), RULE_PARSER).unwrap();
+    let warnings = catalog.describe_unusable_queries();
+    expect![[r#"
+        Warning: the prepared query `large` (aaaaaaaa-0000-4000-8000-000000000002) cannot run: Bad Regexp: error parsing regexp: Compiled regex exceeds size limit of 262144 bytes: `\pL{999} `
+        Warning: the prepared query `real` (aaaaaaaa-0000-4000-8000-000000000003) cannot run: Bad format '${1.5}' in Service.Service: parse error: syntax error
+        Warning: the prepared query `` (aaaaaaaa-0000-4000-8000-000000000004) finds no local instance, because it names a cluster peer"#]].assert_eq(&warnings.join("\n"));
+    let error = catalog.resolve_prepared_query("real").unwrap_err();
+    assert!(warnings[1].ends_with(&error.to_string()));
+
+    let (mut bytes, datacenter) = (Vec::new(), Datacenter::new("dc1").unwrap());
+    std::io::copy(&mut state_file_reader(&catalog, &datacenter), &mut bytes).unwrap();
+    let (reloaded, _) = load(&mut bytes.as_slice(), RULE_PARSER).unwrap();
+    assert_eq!(reloaded.describe_unusable_queries(), warnings);
 }
 
 #[test]
