@@ -48,15 +48,17 @@ impl Pattern {
             builder.size_limit(bytes_max).dfa_size_limit(bytes_max).nest_limit(depth_max).build()
         };
         let invalid = |reason: &str| PatternError { text: text.into(), reason: reason.into() };
-        match build(text) {
-            Ok(regex) => Ok(Self { regex, original: None }),
-            Err(regex::Error::Syntax(_)) => {
-                let translation = go_syntax::translate(text).map_err(invalid)?;
-                let regex = build(&translation).map_err(|error| invalid(&describe(&error)))?;
-                Ok(Self { regex, original: Some(text.into()) })
-            }
-            Err(error) => Err(invalid(&describe(&error))),
-        }
+        let error = match build(text) {
+            Ok(regex) => return Ok(Self { regex, original: None }),
+            Err(error) => error,
+        };
+        // A size error is retried too: `\w{6}` needs over 256 KiB unless `\w` is ASCII-only.
+        let translation = go_syntax::translate(text).map_err(|reason| match error {
+            regex::Error::Syntax(_) => invalid(reason),
+            _ => invalid(&describe(&error)),
+        })?;
+        let regex = build(&translation).map_err(|error| invalid(&describe(&error)))?;
+        Ok(Self { regex, original: Some(text.into()) })
     }
 
     /// Returns the pattern as the user wrote it.

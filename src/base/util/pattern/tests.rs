@@ -19,6 +19,7 @@ fn go_syntax_has_its_meaning_in_go() {
         (r"[\w-.]+", "/a-b.c/", Some("a-b.c")),
         (r"[\d-z]+", "y1-z", Some("1-z")),
         (r"^[\w-.]{1,253}$", "shop-eu", Some("shop-eu")),
+        (r"^\w{1,63}$", "shop", Some("shop")),
         (r"/users/{id}", "/users/{id}", Some("/users/{id}")),
         (r"a{,2}", "aa{,2}", Some("a{,2}")),
         (r"{a{01}b{2}c{1,", "{a{01}bbc{1,", Some("{a{01}bbc{1,")),
@@ -88,6 +89,7 @@ fn error_quotes_the_original_text() {
         (r"{(a{40}|b){40}", "invalid repeat count"),
         (r"{\p{Emoji}", "Unicode property value not found"),
         (r"{\pL{999}", "Compiled regex exceeds size limit of 262144 bytes"),
+        (r"(a{999}){999}", "Compiled regex exceeds size limit of 262144 bytes"),
         (r"{((((((((a))))))))", "exceed the maximum number of nested parentheses/brackets (8)"),
     ];
     for (text, reason) in cases {
