@@ -156,4 +156,4 @@ pub(super) fn is_allowed(agent: &TestAgent, secret: &str) -> bool {
 
 const AGENT_READ_RULES: &str = r#"agent_prefix "" { policy = "read" }"#;
 
-const ROOT_TOKEN: &str = "11111111-2222-3333-4444-555555555555";
+pub(super) const ROOT_TOKEN: &str = "11111111-2222-3333-4444-555555555555";

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::acl::datacenters::{call_api, in_datacenter, join_wan};
+use crate::acl::datacenters::{ROOT_TOKEN, call_api, in_datacenter, join_wan};
 use crate::harness::{AgentBuilder, TestAgent, wait_until};
 use crate::problems::run_status;
 
@@ -66,7 +66,10 @@ fn query_fails_over_if_either_the_default_or_the_anonymous_token_may_read_the_ot
         create_policy("public", "dc2"),
         create_policy("private", "dc2"),
     );
-    put(&primary, &format!("acl/token/{ANONYMOUS_ID}"), json!({"Policies": [public]}));
+    wait_until("the secondary has replicated the policy of its anonymous token", || {
+        let path = format!("/v1/acl/token/{ANONYMOUS_ID}?token={ROOT_TOKEN}");
+        secondary.http("PUT", &path, json!({"Policies": [public]}).to_string().as_bytes()).0 == 200
+    });
     for name in ["public", "private"] {
         let instance = json!({"Node": "far", "Address": "192.0.2.1", "Service": {"Service": name}});
         put(&secondary, "catalog/register", instance);
