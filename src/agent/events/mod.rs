@@ -48,7 +48,7 @@ impl UserEventLog {
             return EventOutcome::Filtered;
         }
         if event.name == REMOTE_JOB_EVENT {
-            return EventOutcome::RemoteJob(event);
+            return EventOutcome::RemoteJob(Box::new(event));
         }
         if EVENTS_RETAINED_MAX <= self.events.len() {
             self.events.pop_front();
@@ -79,7 +79,7 @@ pub(crate) enum EventOutcome {
     /// The event was added to the list of recent events that the HTTP API returns.
     Stored,
     /// The event announces a `lictor exec` job, and is hidden from API clients.
-    RemoteJob(UserEvent),
+    RemoteJob(Box<UserEvent>),
 }
 
 /// A thread-safe `UserEventLog` that notifies waiters of new events.

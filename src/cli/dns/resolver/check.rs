@@ -279,18 +279,19 @@ impl<'a> ResolutionTrace<'a> {
                 "are refused; give the resolver another upstream server, or the agent `recursors`",
             ));
         }
-        let mut text =
-            "fail, because the agent is the only name server; it needs working `recursors`";
+        let mut is_slow = false;
         for server in servers {
-            match self.outside.resolve(*server) {
-                Some(ResponseCode::NoError | ResponseCode::NXDomain) => return None,
-                Some(_) => {}
-                None => {
-                    text = "get no quick answer, and the agent is the only name server; check its `recursors`"
-                }
+            let rcode = self.outside.resolve(*server);
+            if let Some(ResponseCode::NoError | ResponseCode::NXDomain) = rcode {
+                return None;
             }
+            is_slow |= rcode.is_none();
         }
-        Some(warning(text))
+        Some(warning(if is_slow {
+            "get no quick answer, and the agent is the only name server; check its `recursors`"
+        } else {
+            "fail, because the agent is the only name server; it needs working `recursors`"
+        }))
     }
 
     fn check_resolver(&self, server: SocketAddr, found: &AddressLookupResult) -> ResolutionHop {
