@@ -87,6 +87,7 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{NETWORK_PROBES_RUNNING_MAX, SCRIPTS_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
 use lictor_base::model::node::Meta;
+use lictor_base::model::service::Service;
 use lictor_state::acl::Denial;
 use lictor_state::catalog::command::NodeAttributes;
 
@@ -294,6 +295,13 @@ pub struct LocalView {
 }
 
 impl LocalView {
+    /// Returns whether the instance has another address or port here than in the catalog.
+    #[must_use]
+    pub fn has_moved_from(&self, stored: &Service) -> bool {
+        let own = self.services.get(&stored.id).map(|it| &it.definition);
+        own.is_some_and(|own| (&own.address, own.port) != (&stored.address, stored.port))
+    }
+
     /// Returns whether nothing but the output of checks has changed between two views of one agent.
     /// It visits only the changed checks.
     #[must_use]

@@ -17,7 +17,8 @@ use crate::maintenance::is_in_local_maintenance;
 use crate::{LocalCheck, LocalView};
 
 /// Returns whether a check stays out of the catalog until it has a result. A new instance is
-/// registered with its pending checks as critical, so that it does not resolve before they pass.
+/// registered with its pending checks as critical, so that it does not resolve before they pass. So
+/// is a new address that no other check covers.
 pub(super) fn is_registration_withheld(
     check: &LocalCheck,
     entry: &NodeEntry,
@@ -35,11 +36,24 @@ pub(super) fn is_registration_withheld(
     }
     (check.life.is_pending() || awaits_new_address(check, moved))
         && match owner {
-            Some(id) => has_instance(id),
+            Some(id) => {
+                has_instance(id) && (moved.contains(id) || !is_unchecked_move(id, entry, local))
+            }
             // A server without services of its own still has the service `consul`.
             None if local.services.is_empty() => !entry.services.is_empty(),
             None => entry.services.keys().any(has_instance),
         }
+}
+
+/// Returns whether the instance's address is about to change, while none of its periodic checks is in
+/// the catalog. That happens if a move also changes their IDs.
+fn is_unchecked_move(id: &ServiceId, entry: &NodeEntry, local: &LocalView) -> bool {
+    let is_own_periodic = |stored: &Check| {
+        stored.service.as_ref().is_some_and(|it| it.id == *id)
+            && local.checks.get(&stored.id).is_some_and(|it| it.definition.probe.timing().is_some())
+    };
+    entry.services.get(id).is_some_and(|stored| local.has_moved_from(stored))
+        && !entry.checks.values().any(|it| is_own_periodic(it))
 }
 
 /// Returns whether another check keeps the instance at its old address, to which the results of

@@ -588,6 +588,36 @@ async fn port_that_changes_during_a_restart_needs_a_result_unless_its_status_is_
 }
 
 #[tokio::test(start_paused = true)]
+async fn new_port_does_not_resolve_before_a_check_with_a_new_id_has_passed() {
+    for definition in [web(600), primary(web(600))] {
+        for is_restart in [true, false] {
+            let mut machine = Machine::start(definition.clone()).await;
+            let define = |id| ServiceDefinition {
+                port: 81,
+                checks: service("web", vec![interval_check(id, 601)]).checks,
+                ..definition.clone()
+            };
+            if is_restart {
+                machine.files.services = vec![define("new")];
+                machine.restart(0, |_| ()).await;
+            } else {
+                // The operator replaces the check while the move still waits for it.
+                machine.set_probe(Passing, 9);
+                machine.harness.agent.register_service(define("c"), true).await.unwrap();
+                advance_time(seconds(6)).await;
+            }
+            machine.set_probe(Passing, 3);
+            machine.harness.prober.set_result("new", Passing, "");
+            if !is_restart {
+                machine.harness.agent.register_service(define("new"), true).await.unwrap();
+            }
+            assert_eq!(machine.observe(4).await, "---+", "{is_restart}");
+            assert!(machine.harness.format_catalog().contains("web:81"));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_port_does_not_resolve_on_the_old_result_after_a_restart() {
     let mut machine = Machine::start(primary(web(600))).await;
     machine.set_probe(Passing, 4);
