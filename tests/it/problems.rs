@@ -282,8 +282,14 @@ pub(crate) fn run_status(agent: &TestAgent, token: &str) -> (Option<i32>, String
 }
 
 fn status_command(agent: &TestAgent, token: &str) -> Command {
+    let mut command = build_command(agent, token);
+    command.args(["status", "-check"]);
+    command
+}
+
+pub(crate) fn build_command(agent: &TestAgent, token: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
-    command.args(["status", "-check"]).env_clear().env("CONSUL_HTTP_TOKEN", token);
+    command.env_clear().env("CONSUL_HTTP_TOKEN", token);
     command.env("CONSUL_HTTP_ADDR", agent.http.to_string());
     command
 }

@@ -10,8 +10,9 @@ use axum::response::Response;
 use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::maintenance::MaintenanceTarget;
+use lictor_base::model::name::NodeName;
 use lictor_base::model::report::drain::DrainReport;
-use lictor_base::model::service::CONSUL_SERVICE;
+use lictor_base::model::service::{CONSUL_SERVICE, Service};
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::selection::{InstanceCriteria, Selection};
 use lictor_state::catalog::state::ServiceEntry;
@@ -29,6 +30,8 @@ use crate::response::json;
 pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
     let settings = api.services.backend.dns_settings();
+    // This precedes the report, which must include any move that the agent regards as stored.
+    let has_unstored_move = has_unstored_move(&api, &call)?;
     let mut report = match &api.services.relay {
         None => build_drain_report(&api, &call, &settings).await?,
         Some(servers) => {
@@ -45,7 +48,26 @@ pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response
     // configured with different TTLs, and resolvers may query any of them.
     let ttls = report.services.iter().map(|name| settings.service_ttl.lookup(name).0);
     report.ttl = ttls.fold(report.ttl, u32::max);
+    report.is_healthy = report.is_healthy.map(|is_healthy| is_healthy && !has_unstored_move);
     json(call.pretty, &report)
+}
+
+/// Returns whether an instance of the target has moved on this agent, but not in the catalog. No
+/// server knows that if it has refused the write, or has been unreachable.
+fn has_unstored_move(api: &Api, call: &ApiCall) -> Result<bool, ApiError> {
+    let target = parse_target(call, call.origin_agent_node(&api.options))?;
+    let (local, view) = (api.services.agent.local(), api.services.reader.load());
+    let node = &api.options.node;
+    let mut stored = view.node(node.folded()).into_iter().flat_map(|it| it.services.values());
+    Ok(stored.any(|it| is_in_target(&target, node, it) && local.has_moved_from(it)))
+}
+
+fn is_in_target(target: &MaintenanceTarget, node: &NodeName, service: &Service) -> bool {
+    match target {
+        MaintenanceTarget::Node(name) => node == name,
+        MaintenanceTarget::Instance(name, id) => node == name && service.id == *id,
+        MaintenanceTarget::Service(name) => service.name == *name,
+    }
 }
 
 async fn build_drain_report(
@@ -64,11 +86,7 @@ async fn build_drain_report(
     if !(is_unknown_id && call.acl.has_any_service_write()) {
         call.acl.require_maintenance(&target, service)?;
     }
-    let is_drained = |it: &Instance| match &target {
-        MaintenanceTarget::Node(node) => it.node.name == *node,
-        MaintenanceTarget::Instance(node, id) => it.node.name == *node && it.service.id == *id,
-        MaintenanceTarget::Service(name) => it.service.name == *name,
-    };
+    let is_drained = |it: &Instance| is_in_target(&target, &it.node.name, &it.service);
     let (acl, only_passing) = (&Authorizer::allow_all(), call.is_only_passing(settings));
     let policy = call.selection_policy(settings);
     let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };

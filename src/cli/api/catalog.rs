@@ -55,7 +55,18 @@ pub(crate) struct AgentService {
     pub(crate) address: String,
     #[serde(default)]
     pub(crate) port: u16,
+    /// Only the agent API reports it.
+    #[serde(default)]
+    pub(crate) datacenter: String,
     pub(crate) meta: Option<BTreeMap<String, String>>,
+}
+
+/// An element of `/v1/agent/health/service/name/NAME`: an instance as its own agent knows it.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct LocalInstance {
+    pub(crate) service: AgentService,
+    pub(crate) checks: Option<Vec<HealthCheck<Option<String>>>>,
 }
 
 /// A health check. `S` is the type of the `status` field; use `Option<String>` to decode checks

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::acl::datacenters::{ROOT_TOKEN, call_api, in_datacenter, join_wan};
 use crate::harness::{AgentBuilder, TestAgent, wait_until};
-use crate::problems::run_status;
+use crate::problems::{build_command, run_status};
 
 #[test]
 fn agent_without_acls_sends_its_tokens() {
@@ -109,6 +109,32 @@ fn service_deregisters_with_its_own_token_if_the_agent_has_none() {
         client.http_ok("PUT", "/v1/agent/service/deregister/web?token=root", "");
         wait_for_services(&server, &["consul"]);
     }
+}
+
+#[test]
+fn gates_stay_closed_if_the_servers_refuse_a_move() {
+    let server = start_server("deny");
+    let client = start_client(&server, "c1", "");
+    let register = |port: u16, token: &str| {
+        let web = json!({"Name": "web", "Port": port, "Check": {"TTL": "1h", "Status": "passing"}});
+        client.http_ok(
+            "PUT",
+            &format!("/v1/agent/service/register?token={token}"),
+            &web.to_string(),
+        );
+    };
+    let run_gates = || {
+        ["status -check web", "maint -disable -wait -timeout 1ms -service web"].map(|it| {
+            let output = build_command(&client, "root").args(it.split(' ')).output();
+            output.unwrap().status.code().unwrap()
+        })
+    };
+    register(80, "root");
+    wait_until("both gates pass", || run_gates() == [0, 0]);
+    register(81, "outdated");
+    assert_eq!(run_gates(), [2, 1]);
+    register(81, "root");
+    wait_until("both gates pass again", || run_gates() == [0, 0]);
 }
 
 #[test]

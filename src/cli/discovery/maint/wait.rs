@@ -52,7 +52,7 @@ pub(super) fn wait_until_healthy(
             }
             Ok(Some(false)) => CliError::with_hint(
                 format!(
-                    "Not healthy after {}: an instance is failing, unregistered or still in maintenance",
+                    "Not healthy after {}: an instance is failing, starting, unregistered or still in maintenance",
                     GoDuration(timeout)
                 ),
                 "`lictor status` shows the cause",

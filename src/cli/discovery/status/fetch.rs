@@ -11,6 +11,7 @@ use lictor_base::model::report::severity::{
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::api::agent::{AgentHistory, AgentMember, AgentSelf};
+use crate::api::catalog::LocalInstance;
 use crate::api::operator::OperatorHealth;
 use crate::arguments::suggest_similar_name;
 use crate::client::endpoint::percent_encode;
@@ -54,6 +55,17 @@ pub(super) fn fetch_details(
         is_duplicate: agent.notices().any(|(key, _)| key == DUPLICATE_CLUSTER_NOTICE),
         other_problems: Vec::new(),
     })
+}
+
+/// Fetches the instances of a service that are registered with the queried agent.
+pub(super) fn fetch_local_instances(
+    client: &AgentClient,
+    service: &str,
+) -> Result<Vec<LocalInstance>, CliError> {
+    fetch_if_available(
+        client,
+        &format!("/v1/agent/health/service/name/{}", percent_encode(service)),
+    )
 }
 
 /// Looks up what the name of an unknown service may mean, and returns the error to show.
@@ -132,8 +144,8 @@ fn fetch_flapping_checks(client: &AgentClient) -> Option<impl Iterator<Item = Pr
     Some(lines.map(move |it| Problem { kind, output: it.text, ..Problem::default() }))
 }
 
-/// Returns the default value if the agent lacks the endpoint, or the token may not read it. The
-/// servers' health has a valid body even with status 429, which means that a server is unhealthy.
+/// Returns the default value if the agent lacks the endpoint, or the token may not read it. A
+/// report on health has a valid body even with status 429 or 503, which means that it is unhealthy.
 pub(super) fn fetch_if_available<T: DeserializeOwned + Default>(
     client: &AgentClient,
     path: &str,

@@ -18,7 +18,7 @@ use crate::discovery::consumers;
 use crate::discovery::notices::{fetch_notices, print_notices};
 use crate::discovery::status::fetch::{
     FAIL_OPEN_PATH, explain_unknown_service, fetch_details, fetch_if_available,
-    fetch_other_problems, fetch_summary, get,
+    fetch_local_instances, fetch_other_problems, fetch_summary, get,
 };
 use crate::discovery::status::problems::CheckResult;
 use crate::discovery::status::report::{StatusData, StatusReport};
@@ -197,7 +197,11 @@ fn print_service(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<CheckResult, CliError> {
-    let mut report = build_report(fetch_details(client, agent, Some(name))?, flags);
+    // The agent's own instances come first, so that the catalog is at least as recent.
+    let local = fetch_local_instances(client, name)?;
+    let mut data = fetch_details(client, agent, Some(name))?;
+    data.mark_unstored_moves(&local, flags.client.datacenter.as_deref());
+    let mut report = build_report(data, flags);
     client.warn_if_acl_filtered(output);
     let folded = name.to_lowercase();
     let Some(service) = report.services.iter_mut().find(|it| it.service.to_lowercase() == folded)

@@ -19,7 +19,7 @@ use lictor_base::model::time::Now;
 use lictor_base::util::is_default;
 use serde::{Deserialize, Serialize};
 
-use crate::api::catalog::{AgentService, HealthCheck, NodeInfo};
+use crate::api::catalog::{AgentService, HealthCheck, LocalInstance, NodeInfo};
 use crate::api::operator::OperatorServerHealth;
 
 /// The agent's responses from which the report is built.
@@ -169,6 +169,35 @@ impl InstanceStatusReport {
 }
 
 impl StatusData {
+    /// Marks the healthy instances that have moved on the queried agent, but not in the catalog. No server
+    /// knows that if it has refused the write, or has been unreachable.
+    pub(super) fn mark_unstored_moves(
+        &mut self,
+        local: &[LocalInstance],
+        datacenter: Option<&str>,
+    ) {
+        let datacenter = datacenter.filter(|it| !it.is_empty());
+        for LocalInstance { service: own, checks } in local {
+            // Only a check names the agent's node, and a move without checks has nothing to wait for.
+            let node = checks.iter().flatten().next().and_then(|check| {
+                self.nodes.iter_mut().find(|it| it.node.eq_ignore_ascii_case(&check.node))
+            });
+            let Some(NodeInfo { services, checks, dns, .. }) = node else { continue };
+            let is_critical = checks.iter().flatten().any(|it| {
+                it.status == HealthSeverity::Critical && ["", &own.id].contains(&&*it.service_id)
+            });
+            let stored = services.iter().flatten().find(|it| it.id == own.id);
+            if stored.is_some_and(|it| (&it.address, it.port) != (&own.address, own.port))
+                && !is_critical
+                && datacenter.is_none_or(|it| it.eq_ignore_ascii_case(&own.datacenter))
+            {
+                let text = "the catalog does not have its new address yet".to_owned();
+                let caveat = Caveat { kind: CaveatKind::Starting, text, failure: None };
+                dns.caveats.entry(own.id.clone()).or_insert(caveat);
+            }
+        }
+    }
+
     /// Returns the leader's node name from the server health report, or else of the node with the
     /// leader's IP address. If several nodes have that address, picks the one whose service
     /// `consul` has the leader's port.
