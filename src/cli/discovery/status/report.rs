@@ -169,8 +169,8 @@ impl InstanceStatusReport {
 }
 
 impl StatusData {
-    /// Marks the healthy instances that have moved on the queried agent, but not in the catalog. No server
-    /// knows that if it has refused the write, or has been unreachable.
+    /// Marks the healthy instances that have moved on the queried agent, but not in the catalog. No
+    /// server knows that if it has refused the write, or has been unreachable.
     pub(super) fn mark_unstored_moves(
         &mut self,
         local: &[LocalInstance],
