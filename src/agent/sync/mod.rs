@@ -33,6 +33,8 @@ pub(crate) mod log;
 
 mod preview;
 
+mod withdrawal;
+
 mod startup;
 
 mod principal;
@@ -439,6 +441,7 @@ fn plan_deregistrations(
             && !check.is_cluster_maintenance()
             && !is_removed_with_service
             && !local.checks.contains_key(&check.id)
+            && !withdrawal::is_needed_withdrawal(check, entry, local)
     });
     let remove =
         |target| Command::Deregister(Deregistration { node: desired.node.clone(), target });

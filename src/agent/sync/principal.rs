@@ -5,7 +5,7 @@
 //! | a check from the API | the token of its request if that suffices, else as below |
 //! | a service with a token, or its check | that token |
 //! | a check from a file | its token |
-//! | a maintenance check | its service's token if that suffices, else as below |
+//! | a maintenance check, or a withdrawal | its service's token if that suffices, else as below |
 //! | an alias check, or a service that has a token only in a check | that token if it suffices, else as below |
 //! | any other definition, or a removal | the default token if it suffices, else the agent's rights |
 //! | the node | the agent's rights |
@@ -189,7 +189,7 @@ impl PrincipalSelector<'_> {
             return Some((token, TokenUse::Required));
         }
         let Some(check) = check.map(|check| &check.definition) else {
-            // Only the check of an ending maintenance has no local definition.
+            // Only a withdrawal and the check of an ending maintenance have no local definition.
             return registration.checks.first().and_then(|_| maintenance_token());
         };
         let (check_token, probe) = (|| to_principal(&check.token), &check.probe);

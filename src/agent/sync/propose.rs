@@ -8,7 +8,7 @@ use lictor_base::model::name::ServiceId;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
 use lictor_base::util::lock::lock;
-use lictor_state::catalog::command::{Deregistration, FailoverAction};
+use lictor_state::catalog::command::{Deregistration, FailoverAction, Registration};
 use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::ProposeError;
 
@@ -18,6 +18,7 @@ use crate::sync::log::{SyncedItem, acl_denial_hint};
 use crate::sync::principal::PrincipalSelector;
 use crate::sync::task::CatalogSyncer;
 use crate::sync::timer::SyncOutcome;
+use crate::sync::withdrawal::{Withdrawal, removes};
 
 impl CatalogSyncer {
     pub(super) async fn request_time_for_primaries(
@@ -101,6 +102,24 @@ impl CatalogSyncer {
                 lock(&self.refused).record(&subject, service, &error.to_string());
                 SyncOutcome::Refused
             }
+        }
+    }
+
+    /// Adds the withdrawals whose cause the servers have refused. Each replaces any removal of the
+    /// maintenance check with its ID, so that the instance does not return in between.
+    pub(super) fn add_withdrawals(
+        &self,
+        withdrawals: Vec<Withdrawal>,
+        commands: &mut Vec<Command>,
+    ) {
+        let refused = lock(&self.refused_items);
+        for Withdrawal { check, .. } in
+            withdrawals.into_iter().filter(|it| refused.contains(&it.cause))
+        {
+            commands.retain(|it| !removes(it, &check.id));
+            let (node, checks) = (self.options.node.clone(), vec![check]);
+            let registration = Registration { node, node_info: None, service: None, checks };
+            commands.push(Command::Register(Box::new(registration)));
         }
     }
 

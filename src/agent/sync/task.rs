@@ -32,6 +32,7 @@ use crate::sync::removed::RemovedTokens;
 use crate::sync::repair::RepairSchedule;
 use crate::sync::startup::{GracePlanner, find_unverified_checks};
 use crate::sync::timer::{SyncOutcome, SyncTimer};
+use crate::sync::withdrawal::plan_withdrawals;
 use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
 use crate::task::{ActionRequest, AgentAction};
 use crate::{AgentOptions, LocalView, local};
@@ -225,8 +226,15 @@ impl CatalogSyncer {
                 (plan, scope) = self.plan_next_sync(due, SyncExtent::Full);
             }
         }
+        let withdrawals =
+            self.baseline.as_ref().map(|it| plan_withdrawals(&plan, &it.entry, &it.local, &scope));
         let SyncPlan {
-            commands, final_commands, deferred_outputs, adopted, awaited_primaries, ..
+            commands,
+            mut final_commands,
+            deferred_outputs,
+            adopted,
+            awaited_primaries,
+            ..
         } = plan;
         self.request_local_tag_update(&adopted);
         let entry = self.baseline.as_ref().map(|it| &*it.entry);
@@ -255,6 +263,7 @@ impl CatalogSyncer {
         }
         if result != SyncOutcome::NoLeader {
             self.synced_since.get_or_insert(self.clock.now());
+            self.add_withdrawals(withdrawals.unwrap_or_default(), &mut final_commands);
             result =
                 worst_outcome(result, self.propose_commands_concurrently(final_commands).await);
         }
@@ -280,6 +289,8 @@ impl CatalogSyncer {
         let mut plan = self.plan_for_scope(entry.as_ref(), &local, &BTreeSet::new(), &scope);
         if let Some((entry, before)) = entry.zip(self.baseline.as_ref()) {
             self.foreign.postpone_removals(&mut plan, &entry, before, self.clock.now());
+            let withdrawals = plan_withdrawals(&plan, &entry, &local, &scope);
+            self.add_withdrawals(withdrawals, &mut plan.final_commands);
         }
         let refused = lock(&self.refused_items);
         let commands = plan.node_registration.iter().chain(&plan.commands);

@@ -16,6 +16,11 @@ pub const CLUSTER_MAINTENANCE_NAME: &str = "Cluster Maintenance Mode";
 /// The name of a maintenance check that an agent removes once it has new results.
 pub const ENDING_MAINTENANCE_NAME: &str = "Ending Maintenance Mode";
 
+/// Starts the ID of the check with which an agent withdraws a failed instance whose own check it
+/// may not write. ACLs compare case-folded IDs, so `node:write` suffices as for maintenance. Health
+/// is judged by the exact ID, so every version and Consul's clients see an ordinary failure.
+pub const WITHDRAWAL_PREFIX: &str = "_SERVICE_MAINTENANCE:";
+
 /// The end of the default text that Consul puts in a maintenance check's notes if the operator
 /// gives no reason.
 pub const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a default message.";
@@ -101,6 +106,7 @@ mod tests {
         assert_eq!(CLUSTER_MAINTENANCE_NAME, "Cluster Maintenance Mode");
         assert_eq!(ENDING_MAINTENANCE_NAME, "Ending Maintenance Mode");
         assert_eq!(NO_MAINTENANCE_REASON, "but no reason was provided. This is a default message.");
+        assert_eq!(WITHDRAWAL_PREFIX, "_SERVICE_MAINTENANCE:");
         assert_eq!(AWAITED_CHECK_PREFIX, "waiting for the result of check ");
         assert_eq!(FAILED_RERUN_INFIX, ", which has failed so far");
         assert_eq!(FAILOVER_NOTES_SUFFIX, "(failback = false)");

@@ -48,6 +48,8 @@ mod alarms;
 
 mod gates;
 
+mod revoked_token;
+
 mod timeline;
 
 use std::io::Write as _;

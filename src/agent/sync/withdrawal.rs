@@ -1,0 +1,95 @@
+//! Withdraws a failed instance from DNS when the servers refuse its check's result, for example
+//! because its token has been revoked.
+//!
+//! The agent registers a copy of that result with [`WITHDRAWAL_PREFIX`] as its ID, for which its
+//! rights over its own node suffice. The copy counts as a failure, so it also causes a failover. A
+//! maintenance check has the same case-folded ID and takes precedence.
+
+use std::collections::BTreeMap;
+
+use lictor_base::model::check::Check;
+use lictor_base::model::health::HealthStatus::Critical;
+use lictor_base::model::marker::WITHDRAWAL_PREFIX;
+use lictor_base::model::name::{CheckId, ServiceId};
+use lictor_state::catalog::Command;
+use lictor_state::catalog::command::CheckRegistration;
+use lictor_state::catalog::state::NodeEntry;
+
+use crate::LocalView;
+use crate::sync::log::SyncedItem;
+use crate::sync::{CheckComparison, SyncPlan, SyncScope, compare_check};
+
+/// The check to register if the servers refuse `cause`.
+pub(super) struct Withdrawal {
+    pub(super) cause: SyncedItem,
+    pub(super) check: CheckRegistration,
+}
+
+/// Returns a withdrawal for each instance whose failure `plan` is about to write.
+pub(super) fn plan_withdrawals(
+    plan: &SyncPlan,
+    entry: &NodeEntry,
+    local: &LocalView,
+    scope: &SyncScope,
+) -> Vec<Withdrawal> {
+    let mut withdrawals = BTreeMap::new();
+    for command in &plan.commands {
+        for failed in command.registrations().flat_map(|it| &it.checks) {
+            let has_result = local.checks.get(&failed.id).is_some_and(|it| !it.life.is_pending());
+            if let Some(id) = failed.service_id.as_ref().filter(|_| failed.status == Critical)
+                && has_result
+                && lacks_failure(entry, &failed.id)
+                && entry.services.contains_key(id)
+                && let Some(both) = SyncedItem::from_command(command).zip(copy_failure(id, failed))
+            {
+                withdrawals.entry(id).or_insert(both);
+            }
+        }
+    }
+    let needed = withdrawals.into_values().filter(|(_, check)| {
+        !local.checks.contains_key(&check.id)
+            && entry.checks.get(&check.id).is_none_or(|stored| {
+                if is_withdrawal(stored) {
+                    matches!(compare_check(stored, check, scope), CheckComparison::Different)
+                } else {
+                    plan.final_commands.iter().any(|it| removes(it, &check.id))
+                }
+            })
+    });
+    needed.map(|(cause, check)| Withdrawal { cause, check }).collect()
+}
+
+pub(super) fn removes(command: &Command, id: &CheckId) -> bool {
+    matches!(SyncedItem::from_command(command), Some(SyncedItem::CheckRemoved(it)) if it == *id)
+}
+
+/// Returns whether `stored` is a withdrawal without which DNS would return a failed instance, or the
+/// former address of one that has moved.
+pub(super) fn is_needed_withdrawal(stored: &Check, entry: &NodeEntry, local: &LocalView) -> bool {
+    let Some(service) = stored.service.as_ref().filter(|_| is_withdrawal(stored)) else {
+        return false;
+    };
+    let mut own = local.checks.iter().filter(|(_, it)| {
+        it.definition.service_id.as_ref() == Some(&service.id) && it.status == Critical
+    });
+    own.any(|(id, _)| lacks_failure(entry, id))
+        || entry.services.get(&service.id).is_some_and(|it| local.has_moved_from(it))
+}
+
+fn is_withdrawal(check: &Check) -> bool {
+    check.id.as_str().starts_with(WITHDRAWAL_PREFIX)
+}
+
+fn lacks_failure(entry: &NodeEntry, id: &CheckId) -> bool {
+    entry.checks.get(id).is_none_or(|stored| stored.status != Critical)
+}
+
+fn copy_failure(service: &ServiceId, failed: &CheckRegistration) -> Option<CheckRegistration> {
+    Some(CheckRegistration {
+        id: CheckId::new(&format!("{WITHDRAWAL_PREFIX}{service}")).ok()?,
+        name: "Withdrawn by the agent".to_owned(),
+        notes: format!("The servers refused the result of check `{}`.", failed.id),
+        settings: None,
+        ..failed.clone()
+    })
+}
