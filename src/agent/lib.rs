@@ -26,7 +26,7 @@
 //!
 //! This crate contains neither Raft nor the JSON of the HTTP API. Only `probe` opens sockets, and
 //! only `program` spawns processes. All modules are free of I/O except `task`, `sync::task`,
-//! `sync::propose`, `store`, `probe`, `containers::watcher` and `remote_job`.
+//! `sync::propose`, `sync::lag`, `store`, `probe`, `containers::watcher` and `remote_job`.
 
 mod handle;
 

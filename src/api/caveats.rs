@@ -11,7 +11,7 @@ use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::external::ProbeNetworks;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::DNS_GLUE_HOSTS_MAX;
-use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::caveat::{Caveat, CaveatKind};
 use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, Problem, STARTING_OUTPUT};
@@ -22,6 +22,7 @@ use lictor_state::catalog::severity::{OutageHistory, ServicePhase};
 use lictor_state::catalog::{Instance, View};
 use tokio::time::timeout;
 
+use crate::notices::find_unsynced_instances;
 use crate::summary::AgentReport;
 use crate::{AgentBackend, Api};
 
@@ -34,6 +35,8 @@ pub(crate) struct CaveatFinder<'a> {
     networks: ProbeNetworks,
     /// Each node, with the only affected service, if there is one.
     unconfirmed: BTreeSet<(&'a NodeName, Option<&'a str>)>,
+    /// The notices about instances whose latest change the catalog lacks.
+    unsynced: BTreeMap<(&'a NodeName, &'a ServiceId), &'a str>,
     /// The result of [`find_unresolvable_hosts`], if the caller has it.
     pub(crate) unresolvable: &'a [Address],
 }
@@ -61,7 +64,14 @@ impl<'a> CaveatFinder<'a> {
             unconfirmed: problems
                 .filter_map(|it| Some((it.unconfirmed_node.as_ref()?, it.service.as_deref())))
                 .collect(),
+            unsynced: find_unsynced_instances(reports)
+                .filter_map(|(node, it)| Some(((node, it.instance.as_ref()?), it.text.as_str())))
+                .collect(),
         }
+    }
+
+    pub(crate) fn is_synced(&self, node: &NodeName, id: &ServiceId) -> bool {
+        !self.unsynced.contains_key(&(node, id))
     }
 
     pub(crate) fn is_confirmed(&self, node: &NodeName, service: &ServiceName) -> bool {
@@ -85,8 +95,11 @@ impl<'a> CaveatFinder<'a> {
         let caveats = instances.iter().filter_map(|&(instance, verdict)| {
             let not_checked =
                 instance.checks().find_map(|it| self.view.why_not_checked(it, networks));
+            let unsynced = self.unsynced.get(&(&instance.node.name, &instance.service.id));
             let (kind, text) = if !instance.has_usable_address() {
                 (CaveatKind::BadAddress, BAD_ADDRESS_OUTPUT.to_owned())
+            } else if let Some(text) = unsynced.filter(|_| verdict.is_available()) {
+                (CaveatKind::Unconfirmed, (*text).to_owned())
             } else if let Some(reason) = not_checked {
                 (CaveatKind::NotChecked, reason.to_string())
             } else if instance.is_starting(self.now, phase) || has_failed_rerun(instance) {

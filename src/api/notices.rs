@@ -1,9 +1,10 @@
 //! Words the findings that `status` prints without raising an alarm.
 
 use std::collections::BTreeSet;
+use std::iter;
 
 use lictor_base::model::cluster::member::{Member, MemberStatus};
-use lictor_base::model::name::ServiceName;
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::ServiceNotice;
 use lictor_state::acl::Authorizer;
 
@@ -17,7 +18,7 @@ pub(crate) fn list_service_notices(
 ) -> Vec<String> {
     let mut lines = BTreeSet::new();
     for AgentReport { node, report, .. } in reports {
-        for ServiceNotice { service: name, instance, text } in &report.notices {
+        for ServiceNotice { service: name, instance, text, .. } in &report.notices {
             let is_selected = service.map_or(instance.is_none(), |it| it == name);
             lines.extend(match instance {
                 _ if !is_selected || !acl.can_read_service(name) => None,
@@ -29,6 +30,14 @@ pub(crate) fn list_service_notices(
     let omitted = lines.len().saturating_sub(NOTICES_LISTED_MAX);
     let rest = (0 < omitted).then(|| format!("{omitted} more notices are in the agents' logs"));
     lines.into_iter().take(NOTICES_LISTED_MAX).chain(rest).collect()
+}
+
+/// Returns each notice that the catalog lacks a change, with the node of its instance.
+pub(crate) fn find_unsynced_instances(
+    reports: &[AgentReport],
+) -> impl Iterator<Item = (&NodeName, &ServiceNotice)> {
+    let notices = reports.iter().flat_map(|it| iter::repeat(&it.node).zip(&it.report.notices));
+    notices.filter(|(_, notice)| notice.is_unsynced)
 }
 
 /// Names the agents whose ACL settings are weaker than those of this server, the first of `members`,

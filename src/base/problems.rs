@@ -41,6 +41,8 @@ pub enum ProblemSource {
     ContainerEngine,
     Containers,
     RefusedRegistrations,
+    /// The catalog has long lacked a change that affects DNS.
+    UnsyncedChanges,
     LateChecks,
     /// Clients still request services or tags that have lost their last instance.
     VanishedNames,
@@ -83,6 +85,7 @@ impl ProblemSource {
             Self::Recursors => "recursors",
             Self::ContainerEngine | Self::Containers => "containers",
             Self::RefusedRegistrations => "refused",
+            Self::UnsyncedChanges => "unsynced",
             Self::LateChecks => "late_checks",
             Self::VanishedNames => "vanished_names",
             Self::CertificateFiles | Self::CertificateRenewal => "certificates",

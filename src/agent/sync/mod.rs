@@ -33,6 +33,8 @@ pub(crate) mod log;
 
 mod preview;
 
+mod lag;
+
 mod withdrawal;
 
 mod startup;

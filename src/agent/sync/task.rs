@@ -25,6 +25,7 @@ use crate::clock::AgentClock;
 use crate::sync::deferral::DeferredOutputs;
 use crate::sync::fields::FieldMask;
 use crate::sync::foreign::ForeignEntries;
+use crate::sync::lag::LagMonitor;
 use crate::sync::log::{SyncLog, SyncedItem};
 use crate::sync::propose::worst_outcome;
 use crate::sync::refusals::RefusedRegistrations;
@@ -96,6 +97,21 @@ pub(crate) struct LeaveRequest {
 /// Syncs until `stop` is cancelled or a leave request arrives. May be called again after a panic,
 /// and then starts with a full sync.
 pub(crate) async fn run(syncer: &mut CatalogSyncer, stop: &CancellationToken) {
+    let monitor = LagMonitor {
+        options: Arc::clone(&syncer.options),
+        local: Arc::clone(&syncer.local),
+        generation: syncer.generation.clone(),
+        reader: syncer.reader.clone(),
+        proposer: Arc::clone(&syncer.proposer),
+    };
+    tokio::select! {
+        biased;
+        () = sync_until_stopped(syncer, stop) => {}
+        () = monitor.run() => {}
+    }
+}
+
+async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken) {
     syncer.baseline = None;
     let mut rng = fastrand::Rng::with_seed(syncer.options.seed ^ JITTER_SEED);
     let mut timer = SyncTimer::new(syncer.clock.now());

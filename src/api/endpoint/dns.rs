@@ -85,7 +85,8 @@ fn annotate_lost_addresses(reports: &[AgentReport], explanation: &mut DnsExplana
     }
 }
 
-/// Points out the instances that their Kubernetes cluster does not confirm. Only servers know them.
+/// Points out the instances that their Kubernetes cluster does not confirm, or whose latest change
+/// the catalog lacks. A client agent knows that only of its own instances.
 fn annotate_unconfirmed(api: &Api, reports: &[AgentReport], explanation: &mut DnsExplanation) {
     let (backend, view) = (&api.services.backend, api.services.reader.load());
     let settings = backend.dns_settings();
@@ -94,7 +95,7 @@ fn annotate_unconfirmed(api: &Api, reports: &[AgentReport], explanation: &mut Dn
         if let (Ok(node), Ok(id)) =
             (NodeName::new(&instance.node), ServiceId::new(&instance.service_id))
             && let Some(service) = view.node(node.folded()).and_then(|it| it.services.get(&id))
-            && !finder.is_confirmed(&node, &service.name)
+            && !(finder.is_confirmed(&node, &service.name) && finder.is_synced(&node, &id))
         {
             instance.reason.insert_str(0, "unconfirmed: by its stored status, ");
         }

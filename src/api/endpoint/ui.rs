@@ -20,7 +20,7 @@ use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
 use crate::json::service::InstanceJson;
 use crate::json::ui::{NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson};
-use crate::notices::list_service_notices;
+use crate::notices::{find_unsynced_instances, list_service_notices};
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
 use crate::read::scan::{Scan, SharedCall};
@@ -137,6 +137,11 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
         let lost = find_lost_instances(&reports, &call.acl);
         for (node, it) in lost.iter().filter(|it| has_dns && is_selected(&it.1.service)) {
             states.entry(node.folded()).or_default().lost.push(it.clone());
+        }
+        for (node, it) in find_unsynced_instances(&reports) {
+            if only.as_ref() == Some(&it.service) && call.acl.can_read_service(&it.service) {
+                states.entry(node.folded()).or_default().unsynced = true;
+            }
         }
         let dumps = view.nodes().filter_map(|entry| {
             let state = states.remove(entry.node.name.folded());

@@ -66,7 +66,7 @@ pub enum ProblemSeverity {
     Warning,
 }
 
-/// A probable mistake that concerns one service. Unlike a problem, it raises no alarm.
+/// A finding that concerns one service. Unlike a problem, it raises no alarm for the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ServiceNotice {
     pub service: ServiceName,
@@ -74,6 +74,10 @@ pub struct ServiceNotice {
     pub instance: Option<ServiceId>,
     /// It must not contain a counter or an age.
     pub text: String,
+    /// Whether the catalog lacks a change of the instance, so that the service is not known to be
+    /// healthy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unsynced: bool,
 }
 
 /// The bounded list of an agent's problems, which servers fetch from it.
@@ -152,6 +156,9 @@ impl AgentProblem {
     /// The subject of the problem that an agent's host lacks its advertised address.
     pub const LOST_ADDRESS: &str = "advertised address";
 
+    /// The subject of the problem that the catalog lacks changes of an agent.
+    pub const UNSYNCED_CHANGES: &str = "unsynced changes";
+
     #[must_use]
     pub fn warning(subject: &str, cause: &str, next_step: &str) -> Self {
         let [subject, cause, next_step] = [subject, cause, next_step].map(to_safe_line);
@@ -228,7 +235,8 @@ mod tests {
     fn largest_report_fits_in_a_gossip_frame() {
         let report = ProblemReport::new(numbered(200, &"🦀".repeat(10_000)));
         let service = ServiceName::new("a").unwrap();
-        let notice = ServiceNotice { service, instance: None, text: "x".repeat(70) };
+        let notice =
+            ServiceNotice { service, instance: None, text: "x".repeat(70), is_unsynced: false };
         let report = report.with_notices(std::iter::repeat(&notice));
         let bytes = rmp_serde::to_vec_named(&report).unwrap().len();
         assert!(bytes < crate::model::limits::GOSSIP_FRAME_BYTES_MAX - 8_192, "{bytes}");

@@ -24,6 +24,9 @@ pub struct NodeDnsState {
     /// The node checks that have had no result yet.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub starting_checks: BTreeSet<String>,
+    /// Whether the catalog lacks a change of the requested `?service` on this node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unsynced: bool,
 }
 
 /// An instance that was deregistered because it crashed, as reported by its agent, or the last

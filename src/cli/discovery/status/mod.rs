@@ -206,6 +206,8 @@ fn print_service(
     let folded = name.to_lowercase();
     let Some(service) = report.services.iter_mut().find(|it| it.service.to_lowercase() == folded)
     else {
+        // A notice may say that the service's first instance has not reached the catalog.
+        print_notices(&fetch_notices(client, name), output);
         return Err(explain_unknown_service(client, name)?);
     };
     service.count_starts();

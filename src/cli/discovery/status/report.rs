@@ -230,7 +230,7 @@ impl StatusData {
     /// Returns the report of a node, and adds its instances to `by_name`.
     fn split_node(&self, info: NodeInfo, by_name: &mut InstancesByService) -> NodeStatusReport {
         let NodeInfo { node, address: node_address, services, checks, dns } = info;
-        let NodeDnsState { not_in_dns, standby, lost, mut caveats, starting_checks } = dns;
+        let NodeDnsState { not_in_dns, standby, lost, mut caveats, starting_checks, .. } = dns;
         let mut add = |service: String, instance| {
             by_name.entry(service.to_lowercase()).or_insert((service, Vec::new())).1.push(instance);
         };
@@ -284,6 +284,7 @@ impl StatusReport {
         let awaited = data.nodes.iter().filter(|node| is_awaiting_agent(node));
         data.other_problems
             .extend(awaited.map(|it| Problem::node_warning(&it.node, AWAITED_AGENT_WARNING)));
+        let is_unsynced = data.nodes.iter().any(|it| it.dns.unsynced);
         let mut by_name = InstancesByService::new();
         let infos = std::mem::take(&mut data.nodes).into_iter();
         let mut nodes: Vec<_> = infos.map(|info| data.split_node(info, &mut by_name)).collect();
@@ -314,7 +315,8 @@ impl StatusReport {
         let states: Vec<_> = health.into_iter().map(|it| it.state()).collect();
         for (service, state) in services.iter_mut().zip(states) {
             let is_uncertain = matches!(state, ServiceState::Healthy | ServiceState::Maintenance)
-                && service.instances.iter().any(|it| it.unknown_health().is_some());
+                && (is_unsynced
+                    || service.instances.iter().any(|it| it.unknown_health().is_some()));
             service.state = if is_uncertain { ServiceState::Warning } else { state };
         }
         let full = data.servers.into_iter().filter(|server| server.disk_full);

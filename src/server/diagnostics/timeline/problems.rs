@@ -227,6 +227,7 @@ fn find_vanished_tags(
              request it"
         );
         (resolves(None) && !resolves(Some(&tag))).then_some(ServiceNotice {
+            is_unsynced: false,
             service: name,
             instance: None,
             text,
