@@ -49,7 +49,7 @@
 //! | recovery from a backup | `cli/cluster/snapshot/backup.rs` saves it; `server/recovery.rs` creates the data directory; `cluster/raft/node/succession.rs` supersedes old servers that return |
 //! | `failback = false` | `state/catalog/apply/failover` decides; `server/leader/deadlines.rs` proposes its deadlines; `cluster/leader/liveness/takeover.rs` confirms that a standby is alive; `agent/sync/startup.rs` recognizes a primary that is still starting |
 //! | clusters with mixed versions | `state/catalog/level.rs` and `state/catalog/fields.rs` assign the levels; `cluster/raft/node/levels.rs` enforces them; `agent/sync/fields.rs` omits newer fields |
-//! | `lictor status` | `base/problems.rs` holds an agent's problems; `server/diagnostics/problems.rs` brings them to the servers; `api/summary.rs` collects them; `base/model/report/severity.rs` ranks them |
+//! | `lictor status` | `base/problems.rs` holds an agent's problems; `server/diagnostics/problems.rs` brings them to the servers; `cluster/raft/node/progress.rs` and `agent/sync/lag.rs` find symptoms; `api/summary.rs` collects them; `base/model/report/severity.rs` ranks them |
 //! | the history and recent changes | `state/catalog/timeline` derives them; `server/diagnostics/timeline` stores them; `base/model/report/timeline` merges the servers' records |
 //! | why a check is not passing | `base/model/cause.rs` |
 //! | remote execution | `base/model/cluster/remote_job`, `cli/coordination/exec`, `agent/remote_job` |

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::maintenance::Maintenance;
 use lictor_base::model::name::{CheckId, NodeName, ServiceName};
-use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport};
+use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport, ProblemSeverity};
 use lictor_base::model::report::caveat::LostInstance;
 use lictor_base::model::report::history::{HistoryEntry, HistoryKind, summarize_history};
 use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{
     AWAITED_AGENT_WARNING, ClusterFacts, Problem, ProblemKind,
 };
+use lictor_base::model::time::Now;
 use lictor_base::util::list::abbreviate_list;
 use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::{Authorizer, NamedResource};
@@ -69,6 +71,7 @@ impl ClusterSummary {
             summary.overview.unchecked.push("the servers' health without operator:read".to_owned());
         }
         summary.add_reports(&reports, acl);
+        summary.add_findings_of_leader(cluster, view, backend.now(), acl);
         let (mut changes, now) = (Vec::from(backend.own_change_history().entries), backend.now());
         changes.retain(|it| now.since(it.time) <= DEPARTURE_PERIOD && acl.can_read_node(&it.node));
         summary.overview.notices.extend(describe_departed_machines(&changes, view));
@@ -128,6 +131,49 @@ impl ClusterSummary {
             let is_full = cluster.reports.iter().any(|it| it.id == peer.id && it.is_disk_full);
             if is_full || (peer.node == *node && cluster.is_disk_full) {
                 self.overview.full_disks.push(peer.node.to_string());
+            }
+        }
+    }
+
+    /// Adds the servers that cannot store writes or have stopped following, and reports each fault
+    /// only once.
+    fn add_findings_of_leader(
+        &mut self,
+        cluster: &ClusterStatus,
+        view: &View,
+        now: Now,
+        acl: &Authorizer,
+    ) {
+        let problems = &mut self.facts.others;
+        for (peer, finding) in cluster.findings_of_leader() {
+            let name = peer.node.as_str();
+            let is_own =
+                |it: &&mut Problem| it.node == name && SERVER_SUBJECTS.contains(&&*it.subject);
+            if finding.severity == ProblemSeverity::Critical {
+                problems.retain(|it| it.subject != AgentProblem::UNSYNCED_CHANGES);
+                if let Some(own) = problems.iter_mut().find(is_own) {
+                    own.kind = ProblemKind::Critical;
+                } else if acl.can_read_operator() {
+                    problems.push(Problem::from_agent(name, finding));
+                } else {
+                    let next_step = "use a token with operator:read to see why";
+                    let generic =
+                        AgentProblem::critical("", "the leader cannot commit writes", next_step);
+                    problems.push(Problem::from_agent(
+                        "",
+                        &AgentProblem { since: finding.since, ..generic },
+                    ));
+                }
+                continue;
+            }
+            // The finding about a failed server outlasts its return by a moment.
+            let health = view.node(peer.node.folded()).and_then(|it| it.serf_health());
+            let has_failed = health.is_some_and(|it| {
+                it.status == HealthStatus::Critical || now.since(it.status_since) < RETURN_TIME
+            });
+            if acl.can_read_operator() && !has_failed && problems.iter_mut().find(is_own).is_none()
+            {
+                problems.push(Problem::from_agent(name, finding));
             }
         }
     }
@@ -260,6 +306,11 @@ fn find_flapping_checks(changes: Vec<HistoryEntry>, view: &View, acl: &Authorize
     };
     by_check.values().filter_map(to_problem).collect()
 }
+
+/// The subjects of a server's own problems that explain a finding of the leader.
+const SERVER_SUBJECTS: [&str; 3] = ["catalog", "cluster", "disk"];
+
+const RETURN_TIME: Duration = Duration::from_secs(3);
 
 const FLAP_PERIOD: Duration = Duration::from_secs(3_600);
 

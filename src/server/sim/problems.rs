@@ -7,6 +7,8 @@ use fastrand::Rng;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::report::agent_problem::{AgentProblem, ServiceNotice};
 use lictor_base::problems::ProblemSource;
+use lictor_cluster::raft::RaftNode;
+use lictor_state::cluster::Proposer as _;
 use tokio::time::{Instant, sleep};
 
 use crate::sim::hosts::Hosts;
@@ -19,7 +21,12 @@ pub(super) async fn change_problems(hosts: Hosts, mut rng: Rng) {
         let number = rng.u8(..3);
         let (service, text) = (ServiceName::new("workload").unwrap(), format!("cause {number}"));
         let problem = rng.bool().then(|| AgentProblem::warning("workload", &text, "wait"));
-        let notice = (number != 0).then_some(ServiceNotice { service, instance: None, text });
+        let notice = (number != 0).then_some(ServiceNotice {
+            service,
+            instance: None,
+            text,
+            is_unsynced: false,
+        });
         let change = async {
             handle.agent.problems().own.set(SOURCE, problem);
             handle.agent.problems().own.set_notices(SOURCE, Vec::from_iter(notice));
@@ -56,6 +63,10 @@ pub(super) async fn wait_for_real_problem(hosts: &Hosts) -> String {
 
 fn find_real_problem(hosts: &Hosts) -> Option<String> {
     hosts.running().iter().find_map(|handle| {
+        let cluster = handle.agent.raft().map(RaftNode::cluster_status).unwrap_or_default();
+        if let Some((server, finding)) = cluster.findings_of_leader().next() {
+            return Some(format!("the leader finds that {}: {finding}", server.node));
+        }
         let mut problems = handle.agent.problems().own.all().into_iter();
         // The workloads keep requesting the services that they have removed.
         let (_, problem) =

@@ -114,7 +114,6 @@ impl RaftPeer {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::net::SocketAddr;
     use std::sync::Arc;
     use std::time::Duration;
@@ -193,10 +192,7 @@ mod tests {
             is_sound: true,
             unchanged_for: Duration::ZERO,
             pace: 1,
-            is_disk_full: false,
-            level: None,
-            peer_levels: BTreeMap::new(),
-            lineage: None,
+            ..PeerReport::default()
         };
         let late = Duration::from_millis(201);
         for (report, is_healthy) in [

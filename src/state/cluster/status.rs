@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use lictor_base::model::name::NodeName;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::CommandLevel;
@@ -48,7 +49,7 @@ pub enum PeerChange {
 
 /// A server's own health and Raft log position, which it reports to the other servers for
 /// autopilot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerReport {
     pub id: u64,
     /// Time since the server's last contact with the leader.
@@ -79,6 +80,15 @@ pub struct PeerReport {
     /// `None` if the server has no cluster yet, or is older than version 0.11.0.
     #[serde(default)]
     pub lineage: Option<LineageReport>,
+    /// Index of the last applied log entry. `None` if the server is older than version 0.19.0.
+    #[serde(default)]
+    pub applied: Option<u64>,
+    /// The number of chunks that have arrived of the snapshot that the server is receiving.
+    #[serde(default)]
+    pub snapshot_chunks: u64,
+    /// See [`ClusterStatus::findings`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub findings: BTreeMap<u64, AgentProblem>,
 }
 
 /// The facts from which servers determine whether a recovery has superseded their cluster.
@@ -135,6 +145,9 @@ pub struct ClusterStatus {
     /// The status that each other server reported about itself in the last few seconds. Servers
     /// that did not respond are absent.
     pub reports: Vec<PeerReport>,
+    /// The voters that, from this server's view, cannot store writes or have stopped following the
+    /// leader, by Raft ID.
+    pub findings: BTreeMap<u64, AgentProblem>,
 }
 
 /// A leader with which this server is in contact, which may be the server itself.
@@ -174,7 +187,19 @@ impl ClusterStatus {
             level: Some(CommandLevel::CURRENT),
             peer_levels: BTreeMap::new(),
             lineage: None,
+            applied: Some(self.applied_index),
+            snapshot_chunks: 0,
+            findings: self.findings.clone(),
         }
+    }
+
+    /// Returns the leader's [findings](Self::findings). A follower's would be wrong if only its own
+    /// connection to another follower is broken.
+    pub fn findings_of_leader(&self) -> impl Iterator<Item = (&RaftPeer, &AgentProblem)> {
+        let reported = self.reports.iter().find(|it| Some(it.id) == self.leader);
+        let findings =
+            if self.is_leader { Some(&self.findings) } else { reported.map(|it| &it.findings) };
+        self.peers.iter().filter_map(move |peer| Some((peer, findings?.get(&peer.id)?)))
     }
 
     #[must_use]

@@ -1,4 +1,3 @@
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,10 +38,7 @@ fn cluster_status(voters: &[u64], others: &[u64]) -> ClusterStatus {
         is_sound: true,
         unchanged_for: Duration::ZERO,
         pace: 1,
-        is_disk_full: false,
-        level: None,
-        peer_levels: BTreeMap::new(),
-        lineage: None,
+        ..PeerReport::default()
     };
     let reports = peers.iter().map(report).collect();
     ClusterStatus {

@@ -174,6 +174,7 @@ async fn poll_peer_statuses(inner: Weak<RaftNodeInner>) {
         let node = RaftNode { inner };
         node.inner.monitor.poll_all_peers(&node.inner.consensus).await;
         node.update_quorum_age();
+        node.sample_progress();
         node.adapt_timeouts_to_latency(&mut stable_since).await;
         let has_leader = node.inner.leader_contact_status().has_leader;
         drop(node);

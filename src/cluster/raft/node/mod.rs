@@ -45,6 +45,8 @@ mod peers;
 
 pub(in crate::raft) mod monitor;
 
+mod progress;
+
 mod snapshot;
 
 pub(in crate::raft) mod test_hooks;
@@ -86,6 +88,7 @@ use crate::raft::node::contact::ContactTracker;
 use crate::raft::node::leader_request::RenewSessionRequest;
 use crate::raft::node::monitor::PeerMonitor;
 use crate::raft::node::peers::PeerChangeRequest;
+use crate::raft::node::progress::{ProgressSample, ProgressTracker, WriteCounters};
 use crate::raft::node::shedding::LoadShedding;
 use crate::raft::node::snapshot::SnapshotReceiver;
 #[cfg(test)]
@@ -153,6 +156,8 @@ struct RaftNodeInner {
     transfer_term: AtomicU64,
     snapshots: SnapshotReceiver,
     monitor: PeerMonitor,
+    progress: Mutex<ProgressTracker>,
+    writes: WriteCounters,
     publisher: Arc<ViewPublisher>,
     health: Arc<DiskHealth>,
     shedding: LoadShedding,
@@ -332,6 +337,7 @@ impl RaftNode {
             heartbeat_interval: consensus.timing.heartbeat_interval(),
             is_disk_full: inner.health.is_disk_full(),
             reports: inner.monitor.reports(),
+            findings: lock(&inner.progress).problems().clone(),
         }
     }
 
@@ -343,7 +349,14 @@ impl RaftNode {
         let is_sound = report.is_sound && !self.inner.health.is_failed_or_stalled();
         let peer_levels = self.inner.monitor.peer_levels();
         let lineage = self.build_lineage_report();
-        PeerReport { is_sound, pace: multiplier, peer_levels, lineage, ..report }
+        let snapshot_chunks = self.inner.snapshots.chunks_received();
+        PeerReport { is_sound, pace: multiplier, peer_levels, lineage, snapshot_chunks, ..report }
+    }
+
+    fn sample_progress(&self) {
+        let (cluster, own) = (&self.collect_cluster_status(), &self.local_status_report());
+        let (writes, at, now) = (self.inner.writes.read(), Instant::now(), (self.inner.clock)());
+        lock(&self.inner.progress).observe(&ProgressSample { cluster, own, writes, at, now });
     }
 
     fn consensus(&self) -> Arc<Consensus> {

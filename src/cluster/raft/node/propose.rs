@@ -80,7 +80,10 @@ impl LeaderRequest for CommandRequest {
             is_forwarded: !self.is_local,
             is_primary_token: self.is_primary_token,
         };
-        node.reserve_capacity_and_commit(caller, &encoded).await
+        let write = node.inner.writes.begin();
+        let result = node.reserve_capacity_and_commit(caller, &encoded).await;
+        write.finish(&result);
+        result
     }
 }
 

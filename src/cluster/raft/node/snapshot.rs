@@ -1,6 +1,7 @@
 //! Reassembles a snapshot from the chunks that the leader sends.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use lictor_base::util::lock::lock;
 use lictor_state::cluster::RpcError;
@@ -15,9 +16,16 @@ use crate::raft::types::{LogId, Vote};
 #[derive(Default)]
 pub(super) struct SnapshotReceiver {
     partial: Mutex<Option<PartialSnapshot>>,
+    /// Readable while a chunk is being decoded.
+    chunks_received: AtomicU64,
 }
 
 impl SnapshotReceiver {
+    /// Returns the number of chunks that have arrived of an incomplete snapshot.
+    pub(super) fn chunks_received(&self) -> u64 {
+        self.chunks_received.load(Ordering::Relaxed)
+    }
+
     /// Decodes a chunk, and returns the snapshot after the last one. An error discards the chunks
     /// received so far.
     pub(super) fn receive_chunk(
@@ -40,6 +48,8 @@ impl SnapshotReceiver {
             matching.ok_or_else(|| refused_error("the preceding snapshot chunks are missing"))?;
         snapshot.decoder.push(&chunk.bytes).map_err(refused_error)?;
         snapshot.next_chunk += 1;
+        let count = if chunk.is_last { 0 } else { snapshot.next_chunk };
+        self.chunks_received.store(count, Ordering::Relaxed);
         if chunk.is_last {
             return snapshot.decoder.finish().map(Some).map_err(refused_error);
         }

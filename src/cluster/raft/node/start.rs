@@ -30,6 +30,7 @@ use crate::raft::node::bootstrap::ClusterBootstrapper;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::contact::ContactTracker;
 use crate::raft::node::monitor::PeerMonitor;
+use crate::raft::node::progress::WriteCounters;
 use crate::raft::node::shedding::LoadShedding;
 use crate::raft::node::snapshot::SnapshotReceiver;
 use crate::raft::node::stored_age::StoredAge;
@@ -200,6 +201,8 @@ pub(in crate::raft) async fn start_with_storage(
             transfer_term: AtomicU64::new(0),
             snapshots: SnapshotReceiver::default(),
             monitor,
+            progress: Mutex::default(),
+            writes: WriteCounters::default(),
             publisher,
             health,
             shedding: LoadShedding::new(),
