@@ -20,7 +20,7 @@ pub(super) struct AutopilotRunner {
     node: NodeName,
     datacenter: Datacenter,
     pool: PoolHandle,
-    /// Limits the rate of transfers, which do not help if every server's disk is full.
+    /// Limits the rate of transfers, each of which interrupts writes.
     last_step_down: Mutex<Option<Instant>>,
 }
 
@@ -47,19 +47,21 @@ impl AutopilotRunner {
         }
     }
 
-    /// Transfers leadership if this server's disk is full, because a leader without disk space
-    /// rejects all writes.
+    /// Transfers leadership to a voter with disk space if this server's disk is full, because such a
+    /// leader rejects all writes.
     async fn step_down_if_disk_full(&self, term: &LeaderTerm) {
         let cluster = term.raft.cluster_status();
-        let has_others = 1 < cluster.peers.iter().filter(|peer| peer.is_voter).count();
+        let is_voter = |id| cluster.peers.iter().any(|peer| peer.id == id && peer.is_voter);
+        let able = cluster.reports.iter().filter(|it| it.is_sound && !it.is_disk_full);
+        let successor = able.filter(|it| is_voter(it.id)).max_by_key(|it| it.last_log);
         let is_due = lock(&self.last_step_down).is_none_or(|at| STEP_DOWN_INTERVAL <= at.elapsed());
-        if !has_others || !is_due || term.raft.has_free_space() {
+        if successor.is_none() || !is_due || term.raft.has_free_space() {
             return;
         }
         *lock(&self.last_step_down) = Some(Instant::now());
         tracing::warn!("this server's disk is full; transferring leadership to another server");
-        let transferred =
-            term.raft.change_raft_peers(&Principal::Agent, PeerChange::Lead(None)).await;
+        let transfer = PeerChange::Lead(successor.map(|it| it.id));
+        let transferred = term.raft.change_raft_peers(&Principal::Agent, transfer).await;
         if let Err(error) = transferred {
             tracing::warn!(error = %error, "cannot transfer leadership to another server");
         }
