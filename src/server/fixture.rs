@@ -172,6 +172,10 @@ impl FixtureAgent {
         self.handle.reader.clone()
     }
 
+    pub(crate) fn local_view(&self) -> Arc<lictor_agent::LocalView> {
+        self.handle.agent.local()
+    }
+
     pub(crate) fn proposer(&self) -> Arc<dyn Proposer> {
         Arc::clone(&self.handle.proposer)
     }

@@ -72,7 +72,7 @@ impl DiskHealth {
         Self { data_dir, ..health }
     }
 
-    fn with_free_space_probe(
+    pub(in crate::raft) fn with_free_space_probe(
         free_bytes_min: u64,
         free_space: impl Fn() -> Option<u64> + Send + Sync + 'static,
     ) -> Self {

@@ -108,6 +108,7 @@ struct RunTotals {
     agent_answers: usize,
     api_operations: usize,
     claimed_names: usize,
+    ok_verdicts: usize,
     dns_answers: usize,
     terms: u64,
     virtual_time: Duration,
@@ -126,6 +127,7 @@ impl RunTotals {
         self.api_operations += report.api_operations.len();
         self.claimed_names += report.claims.0.len();
         self.dns_answers += report.dns_answers;
+        self.ok_verdicts += usize::from(report.has_said_ok);
         self.terms += report.terms;
         self.virtual_time += report.virtual_time;
     }
@@ -148,6 +150,9 @@ impl RunTotals {
         }
         if 0 < self.claimed_names {
             let _ = write!(text, "; updates claimed {} names", self.claimed_names);
+        }
+        if 0 < self.ok_verdicts {
+            let _ = write!(text, "; {} verdicts of OK checked", self.ok_verdicts);
         }
         text + "\n"
     }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use lictor_base::model::time::Now;
 
+use crate::sim::evidence::apply_instance_event;
 use crate::sim::hosts::HostId;
 use crate::sim::membership::MembershipRequest;
 use crate::sim::operator::OperatorRequest;
@@ -82,6 +83,11 @@ impl Simulation {
             (NodeAction::DropOutbound | NodeAction::DropInbound, _) => {
                 self.drop_inbound_or_outbound_traffic(node_action, hosts.ip(host));
             }
+            (NodeAction::Instance(event), _) => {
+                if let HostId::Agent(number) = host {
+                    self.tasks.spawn(apply_instance_event(hosts, number, event));
+                }
+            }
             (NodeAction::BlockUdp, _) => self.servers.net.block_udp(hosts.ip(host)),
             (NodeAction::ForceLeave, _) => self.ask_operator(OperatorRequest::ForceLeave(host)),
             (NodeAction::Deregister, _) => self.ask_operator(OperatorRequest::Deregister(host)),
@@ -106,6 +112,7 @@ impl Simulation {
                     self.failed_disks.push(process);
                 }
             }
+            (NodeAction::FillDisk, disk) => disk.iter().for_each(|it| it.set_nearly_full(true)),
             (NodeAction::SlowDisk(time), Some(disk)) => disk.set_sync_latency(time),
             (NodeAction::HangDisk(time), Some(disk)) => disk.hang_for(time),
             (NodeAction::FailDisk | NodeAction::SlowDisk(_) | NodeAction::HangDisk(_), None) => {}

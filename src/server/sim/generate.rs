@@ -6,11 +6,15 @@ use fastrand::Rng;
 
 use crate::sim::events::add_applications;
 use crate::sim::fleet::generate_fleet_script;
+use crate::sim::lasting::generate_unrepaired_script;
 use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, SimScript};
 
 pub(super) fn generate_script(seed: u64) -> SimScript {
     if seed % FLEET_SEED_PERIOD == FLEET_SEED_PERIOD - 1 {
         return generate_fleet_script(seed, seed / FLEET_SEED_PERIOD);
+    }
+    if seed % UNREPAIRED_SEED_PERIOD == UNREPAIRED_SEED_OFFSET {
+        return generate_unrepaired_script(seed, seed / UNREPAIRED_SEED_PERIOD);
     }
     let mut rng = Rng::with_seed(seed);
     let servers = *rng.choice(&[1, 2, 3, 3, 3, 3, 3, 3, 4, 5, 5, 5]).unwrap();
@@ -329,6 +333,11 @@ impl ScriptBuilder {
 
 /// One seed in this many has 20 or more client agents.
 const FLEET_SEED_PERIOD: u64 = 5;
+
+/// One seed in this many leaves its faults unrepaired. The offset avoids the seeds above.
+const UNREPAIRED_SEED_PERIOD: u64 = 10;
+
+const UNREPAIRED_SEED_OFFSET: u64 = 7;
 
 /// Maximum number of server faults in a script.
 const STEPS_MAX: u8 = 12;

@@ -20,6 +20,7 @@
 //! - [`dns_monitor`]: DNS availability during faults;
 //! - [`node_health`]: no reachable node fails, and no dead one stays in DNS;
 //! - [`problems`]: the servers report exactly the problems that the agents have;
+//! - [`evidence`]: the site works whenever the servers report no problem;
 //! - [`convergence`]: full recovery within seconds of the last fault.
 
 mod network;
@@ -58,6 +59,8 @@ mod api;
 
 mod problems;
 
+mod evidence;
+
 mod membership;
 
 mod operator;
@@ -79,6 +82,8 @@ mod generate;
 mod events;
 
 mod fleet;
+
+mod lasting;
 
 mod databases;
 

@@ -23,6 +23,8 @@
 //! - `databases`: three machines run [services with `failback = false`](super::databases).
 //!   With `new-ports`, each of their deploys moves an instance to a port that opens late.
 //! - `fleet`: the many client agents each hold a session, instead of running the usual workload.
+//! - `unrepaired`: the faults last, and the run checks that ["OK" is true](super::evidence) instead of
+//!   running the usual workload.
 //! - `routine`: the steps are routine operations, so no agent may raise a problem.
 //! - `link 1000 2s`: all hosts share 1,000 kbit/s with a queue of 2 s, and their
 //!   [traffic](super::traffic) must recover after the last step.
@@ -67,6 +69,8 @@ pub(super) struct SimScript {
     pub(super) has_new_ports: bool,
     /// Whether the run fails if an agent raises a problem.
     pub(super) is_routine: bool,
+    /// Whether the run judges the servers' status before it repairs the faults.
+    pub(super) is_unrepaired: bool,
     pub(super) link: Option<LinkCapacity>,
     pub(super) protection: Protection,
     pub(super) steps: Vec<ScriptStep>,
@@ -150,6 +154,10 @@ pub(super) enum NodeAction {
     WipeDisk,
     /// Makes the server's disk writes fail until it is restarted.
     FailDisk,
+    /// `fill n1`: leaves too little free space on the server's disk for it to accept writes.
+    FillDisk,
+    /// Changes the instance that a client agent has in an `unrepaired` run.
+    Instance(InstanceEvent),
     /// `slow n1 200ms`: sets the maximum fsync latency.
     SlowDisk(Duration),
     /// `hang n1 75s`: blocks all Raft log writes for this long.
@@ -181,6 +189,16 @@ pub(super) enum NodeAction {
     TransferLeadership,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum InstanceEvent {
+    Fail,
+    Pass,
+    /// Registers the instance again, with a new address.
+    Redeploy,
+    /// Deletes the token that has registered the instance.
+    RevokeToken,
+}
+
 /// Selects the servers or client agents that an action applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NodeSelector {
@@ -210,6 +228,11 @@ const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("renumber", NodeAction::Renumber),
     ("wipe", NodeAction::WipeDisk),
     ("fail", NodeAction::FailDisk),
+    ("fill", NodeAction::FillDisk),
+    ("fail-check", NodeAction::Instance(InstanceEvent::Fail)),
+    ("pass-check", NodeAction::Instance(InstanceEvent::Pass)),
+    ("redeploy", NodeAction::Instance(InstanceEvent::Redeploy)),
+    ("revoke", NodeAction::Instance(InstanceEvent::RevokeToken)),
     ("mute", NodeAction::DropOutbound),
     ("deafen", NodeAction::DropInbound),
     ("block-udp", NodeAction::BlockUdp),
@@ -301,6 +324,7 @@ impl SimScript {
             ["new-ports"] => self.has_new_ports = true,
             ["fleet"] => self.is_fleet = true,
             ["routine"] => self.is_routine = true,
+            ["unrepaired"] => self.is_unrepaired = true,
             ["link", rate, queue] => {
                 let kbit_per_second = rate
                     .parse()
@@ -366,6 +390,7 @@ fn parse_node_action(node_action: NodeAction, selectors: &[&str]) -> Result<Scri
         | NodeAction::PowerOff
         | NodeAction::Lag(_)
         | NodeAction::Lossy
+        | NodeAction::Instance(_)
         | NodeAction::Pause(_)
         | NodeAction::DropOutbound
         | NodeAction::DropInbound
@@ -442,6 +467,7 @@ impl fmt::Display for SimScript {
             has_databases,
             has_new_ports,
             is_routine,
+            is_unrepaired,
             link,
             protection,
             steps,
@@ -463,6 +489,7 @@ impl fmt::Display for SimScript {
             (*has_databases, "databases"),
             (*has_new_ports, "new-ports"),
             (*is_routine, "routine"),
+            (*is_unrepaired, "unrepaired"),
             (*protection == Protection::Acl, "acl"),
             (*protection == Protection::Enrolled, "enrolled"),
         ] {

@@ -55,6 +55,8 @@ pub(super) struct RunReport {
     /// The final Raft term, which approximates the number of elections.
     pub(super) terms: u64,
     pub(super) virtual_time: Duration,
+    /// Whether a server has reported no problem for a minute despite unrepaired faults.
+    pub(super) has_said_ok: bool,
 }
 
 impl RunReport {
@@ -155,6 +157,11 @@ impl Simulation {
         report: &mut RunReport,
     ) -> Result<(), String> {
         self.create_cluster(script).await?;
+        if script.is_unrepaired {
+            report.has_said_ok = self.run_unrepaired(script).await?;
+            self.servers.clone().stop().await;
+            return Ok(());
+        }
         let (stop, claims, agent_history) =
             (CancellationToken::new(), Arc::default(), Arc::default());
         let mut clients = self.start_clients(script, &claims, &stop);
@@ -393,19 +400,20 @@ impl Simulation {
         self.tasks.spawn(self.hosts().start(host));
     }
 
-    fn start_all(&mut self) {
+    pub(super) fn start_all(&mut self) {
         for host in self.all_hosts() {
             self.start(host);
         }
     }
 
-    async fn heal_all_faults(&mut self, script: &SimScript) -> Result<(), String> {
+    pub(super) async fn heal_all_faults(&mut self, script: &SimScript) -> Result<(), String> {
         self.operator.abort();
         self.servers.net.heal();
         self.servers.net.set_delay_max(Duration::ZERO);
         self.failed_disks.drain(..).for_each(|process| process.kill());
         for disk in self.server_numbers.iter().filter_map(|number| self.servers.disk(*number)) {
             disk.set_sync_latency(Duration::ZERO);
+            disk.set_nearly_full(false);
         }
         let (hosts, all) = (self.hosts(), self.all_hosts());
         let processes: Vec<_> = all.iter().filter_map(|host| hosts.process(*host)).collect();
@@ -496,7 +504,7 @@ impl Simulation {
         Arc::clone(&views[0])
     }
 
-    async fn wait_until(
+    pub(super) async fn wait_until(
         &self,
         what: &str,
         condition: impl Fn(&SimServers) -> bool,

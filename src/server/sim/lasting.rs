@@ -1,0 +1,119 @@
+//! Generates scripts with a few faults that stay unrepaired, for the [invariant](super::evidence)
+//! that "OK" means that the site works.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::sim::network::FirewallRule;
+use crate::sim::script::{
+    InstanceEvent, NodeAction, NodeSelector, ScriptAction, ScriptStep, SimScript,
+};
+use crate::sim::site::Protection;
+
+/// Successive values of `number` select the first fault in turn, so that no range of seeds lacks one
+/// by chance.
+pub(super) fn generate_unrepaired_script(seed: u64, number: u64) -> SimScript {
+    let mut rng = Rng::with_seed(seed);
+    let script = SimScript {
+        servers: rng.choice([1, 3, 3, 3, 3, 3, 5]).unwrap(),
+        clients: 1,
+        agents: 3,
+        seed,
+        is_unrepaired: true,
+        purges_logs_early: rng.u8(..4) == 0,
+        protection: if rng.bool() { Protection::Acl } else { Protection::None },
+        ..SimScript::default()
+    };
+    let mut builder = LastingBuilder { script, rng, at: Duration::ZERO };
+    FAULTS[usize::try_from(number).unwrap() % FAULTS.len()](&mut builder);
+    if builder.rng.u8(..3) == 0 {
+        builder.rng.choice(FAULTS).unwrap()(&mut builder);
+    }
+    builder.change_instances();
+    builder.script
+}
+
+struct LastingBuilder {
+    script: SimScript,
+    rng: Rng,
+    /// The time of the last step.
+    at: Duration,
+}
+
+const FAULTS: &[fn(&mut LastingBuilder)] = &[
+    |builder| builder.add_action(NodeAction::FillDisk, NodeSelector::All),
+    |builder| builder.add_server_action(NodeAction::FillDisk),
+    LastingBuilder::revoke_token,
+    LastingBuilder::block_ports,
+    LastingBuilder::restart_server,
+    |builder| builder.add_server_action(NodeAction::FailDisk),
+    |builder| builder.add_server_action(NodeAction::HangDisk(Duration::from_secs(100))),
+    LastingBuilder::restore_snapshot,
+];
+
+impl LastingBuilder {
+    fn revoke_token(&mut self) {
+        self.script.protection = Protection::Acl;
+        let agent = self.random_agent();
+        self.add_action(NodeAction::Instance(InstanceEvent::RevokeToken), agent);
+        self.add_action(NodeAction::Instance(InstanceEvent::Fail), agent);
+        if self.rng.bool() {
+            self.add_action(NodeAction::Kill, agent);
+            self.add_action(NodeAction::Start, agent);
+        }
+    }
+
+    fn block_ports(&mut self) {
+        let rules = [FirewallRule::DropRpc, FirewallRule::DropGossip, FirewallRule::Reject];
+        let rule = self.rng.choice(rules).unwrap();
+        let one = if self.rng.bool() { self.random_agent() } else { self.random_server() };
+        let other = if self.rng.bool() { NodeSelector::All } else { self.random_server() };
+        self.add(ScriptAction::Firewall(rule, [vec![one], vec![other]]));
+    }
+
+    fn restart_server(&mut self) {
+        let server = NodeSelector::Server(self.rng.u8(1..=self.script.servers));
+        self.add_action(NodeAction::Kill, server);
+        self.change_instances();
+        let start = self.rng.choice([NodeAction::Start, NodeAction::Move]).unwrap();
+        self.add_action(start, server);
+    }
+
+    fn restore_snapshot(&mut self) {
+        self.add(ScriptAction::SaveSnapshot);
+        self.change_instances();
+        self.add(ScriptAction::RestoreSnapshot);
+    }
+
+    fn change_instances(&mut self) {
+        use InstanceEvent::{Fail, Pass, Redeploy};
+        for _ in 0..self.rng.u8(1..=3) {
+            let event = self.rng.choice([Fail, Pass, Redeploy, Redeploy]).unwrap();
+            let agent = self.random_agent();
+            self.add_action(NodeAction::Instance(event), agent);
+        }
+    }
+
+    fn add_server_action(&mut self, action: NodeAction) {
+        let server = self.random_server();
+        self.add_action(action, server);
+    }
+
+    fn add_action(&mut self, action: NodeAction, host: NodeSelector) {
+        self.add(ScriptAction::NodeAction(action, vec![host]));
+    }
+
+    fn add(&mut self, action: ScriptAction) {
+        self.at += Duration::from_millis(self.rng.u64(200..3_000));
+        self.script.steps.push(ScriptStep { at: self.at, action });
+    }
+
+    fn random_server(&mut self) -> NodeSelector {
+        NodeSelector::Server(self.rng.u8(1..=self.script.servers))
+    }
+
+    fn random_agent(&mut self) -> NodeSelector {
+        NodeSelector::Agent(self.rng.u8(1..=self.script.agents))
+    }
+}
