@@ -27,7 +27,7 @@ use lictor_state::cluster::ClusterStatus;
 
 use crate::AgentBackend;
 use crate::caveats::describe_checks_not_run;
-use crate::notices::{describe_acl_differences, list_service_notices};
+use crate::notices::{describe_acl_differences, find_unsynced_instances, list_service_notices};
 
 /// The problems of one live agent.
 pub struct AgentReport {
@@ -71,6 +71,7 @@ impl ClusterSummary {
             summary.overview.unchecked.push("the servers' health without operator:read".to_owned());
         }
         summary.add_reports(&reports, acl);
+        summary.name_outdated_services(&reports, acl);
         summary.add_findings_of_leader(cluster, view, backend.now(), acl);
         let (mut changes, now) = (Vec::from(backend.own_change_history().entries), backend.now());
         changes.retain(|it| now.since(it.time) <= DEPARTURE_PERIOD && acl.can_read_node(&it.node));
@@ -131,6 +132,23 @@ impl ClusterSummary {
             let is_full = cluster.reports.iter().any(|it| it.id == peer.id && it.is_disk_full);
             if is_full || (peer.node == *node && cluster.is_disk_full) {
                 self.overview.full_disks.push(peer.node.to_string());
+            }
+        }
+    }
+
+    /// An agent without a server does not know that there is a leader, so it reports only that the
+    /// catalog is unavailable.
+    fn name_outdated_services(&mut self, reports: &[AgentReport], acl: &Authorizer) {
+        let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (node, it) in find_unsynced_instances(reports) {
+            if self.facts.has_leader && acl.can_read_service(&it.service) {
+                by_node.entry(node.as_str()).or_default().push(&it.service);
+            }
+        }
+        for problem in self.facts.others.iter_mut().filter(|it| it.subject == "catalog") {
+            if let Some(names) = by_node.remove(problem.node.as_str()) {
+                let names = abbreviate_list(names, NAMES_LISTED_MAX);
+                problem.output = format!("DNS is outdated for {names}. {}", problem.output);
             }
         }
     }

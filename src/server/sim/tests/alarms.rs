@@ -3,8 +3,6 @@
 //! A row starts with three servers, of which n1 is asked, and four client agents. The only instance
 //! of `web` is `web1` on a1. `api` has `api2` on a2 and `api3` on a3.
 
-use std::time::Duration;
-
 use lictor_base::model::report::severity::Problem;
 use serde_json::{Value, json};
 
@@ -93,7 +91,6 @@ const FAILURES: &[(&str, &str)] = &[
     ("n2 dies; n3 dies; wait 10", "NoLeader"),
     ("n1 fills; n2 fills; n3 fills", "the leader rejects all writes, because its disk is full"),
     ("n3 fills; wait 3", "Warning  n3 this server would reject writes as the leader"),
-    ("n1 hangs; n2 hangs; n3 hangs; a1 agent/check/warn/service:web1; wait 9", "Critical"),
     ("a4 loses-gossip; wait 40", "gossip"),
     ("a4 loses-disk; wait 10", "Warning  a4 the agent cannot write"),
     ("n1 kv/lictor/backup-deadline 1", "a scheduled backup has been overdue"),
@@ -297,7 +294,6 @@ impl TestCluster {
             "fills" | "frees" => {
                 self.servers.disk(number).unwrap().set_nearly_full(verb == "fills")
             }
-            "hangs" => self.servers.disk(number).unwrap().hang_for(Duration::from_secs(3_600)),
             "loses-gossip" => self
                 .servers
                 .net

@@ -45,6 +45,12 @@ async fn reports_on_a_service_show_the_change_of_an_agent_without_a_server() {
     let hosts = [cluster.agents.ip(1), cluster.servers.ip(1)];
     cluster.servers.net.add_firewall(FirewallRule::DropRpc, hosts);
     cluster.run("a1 agent/check/fail/service:web1; wait 45").await;
+    let problems = read(&cluster, "internal/ui/overview").await["Problems"].take();
+    assert!(
+        problems[0]["Output"].as_str().unwrap().starts_with("DNS is outdated for web. "),
+        "{problems}"
+    );
+    assert_eq!(problems[1], Value::Null);
     let notices = read(&cluster, "internal/ui/notices?service=web").await;
     assert_eq!(notices, json!(["web1 on a1: the catalog lacks its latest change"]));
     let node = read(&cluster, "internal/ui/nodes?dns&service=web").await[0].take();
