@@ -72,6 +72,9 @@ pub(in crate::raft) fn openraft_config(
         enable_pre_vote: Some(true),
         // A restarted leader would otherwise campaign without a pre-vote, and depose its successor.
         enable_leader_restore: Some(false),
+        // A follower that returns with an older copy of its data directory lacks entries that it has
+        // acknowledged. The leader would otherwise never send them again.
+        allow_log_reversion: Some(true),
         // Disable openraft's automatic snapshots. A snapshot is a sync of the on-disk catalog, so
         // `MirrorWriter`, which writes that catalog, decides when to take one.
         snapshot_policy: SnapshotPolicy::Never,

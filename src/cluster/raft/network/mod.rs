@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, Stream};
+use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 
@@ -39,7 +40,7 @@ use crate::raft::network::quorum_loss::{DeferredMetrics, HeartbeatPauses};
 use crate::raft::node::monitor::request_status_report;
 use crate::raft::node::retention::SnapshotTransfers;
 use crate::raft::state_machine::CatalogSnapshot;
-use crate::raft::types::{PeerNode, TypeConfig, Vote};
+use crate::raft::types::{LogId, PeerNode, TypeConfig, Vote};
 
 type PeerResult<T> = Result<T, RPCError<TypeConfig>>;
 
@@ -201,6 +202,9 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
         let message = AppendMessage::from_request(&request);
         let reply = self.network.call(self.target, self.append_call, message).await;
         let reply: AppendReply = reply.map_err(|error| to_rpc_error(&error))?;
+        if matches!(reply, AppendReply::Conflict) {
+            self.log_if_rolled_back(request.prev_log_id);
+        }
         reply.into_result(&request).ok_or_else(|| {
             let message = "the server reported a conflict before the first log entry";
             RPCError::Unreachable(Unreachable::from_string(message))
@@ -270,6 +274,23 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
 }
 
 impl PeerConnection {
+    /// Logs a warning if the follower has acknowledged the entry `missing`, which it now lacks.
+    fn log_if_rolled_back(&self, missing: Option<LogId>) {
+        let acknowledged = self.network.metrics.get().and_then(|metrics| {
+            let metrics = metrics.borrow_watched();
+            let last = (*metrics.replication.as_ref()?.get(&self.target.0)?)?;
+            let node = metrics.membership_config.get_node(&self.target.0)?;
+            (missing?.index <= last.index).then(|| (node.name.clone(), last.index))
+        });
+        if let Some((name, acknowledged_index)) = acknowledged {
+            tracing::warn!(
+                acknowledged_index,
+                "server `{name}` has lost log entries that it had acknowledged, probably because \
+                 its data directory was replaced with an older copy; the leader sends them again"
+            );
+        }
+    }
+
     async fn request_vote(
         &self,
         call: (RpcMethod, Duration),
