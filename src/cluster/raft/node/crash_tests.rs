@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::principal::Principal;
-use lictor_state::cluster::Proposer as _;
+use lictor_state::cluster::{ProposeError, Proposer as _};
 use lictor_state::publish::ViewReader;
 
 use crate::raft::RaftNode;
@@ -131,6 +131,25 @@ async fn persistent_consensus_restarts_after_panic() {
     node.shutdown().await.unwrap();
     let (node, reader) = start_node(Some(dir.path())).await;
     assert_eq!(reader.load().kv_keys().count(), 6);
+    node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn write_dropped_by_a_change_of_timeouts_demands_no_restart() {
+    let (node, _reader) = start_node(None).await;
+    write_keys(&node, 0..1).await;
+    let (inner, running) = (&node.inner, node.consensus());
+    let guard = inner.restart_lock.lock().await;
+    let mut write = node.propose(&Principal::Agent, kv_set("a", "1"));
+    let (network, publisher) = (inner.network.clone(), Arc::clone(&inner.publisher));
+    let mut restart =
+        Box::pin(running.restart_with_timing(inner.id, network, publisher, running.timing));
+    // A single poll queues the command, and another stops the queue while openraft keeps running.
+    assert!((&mut write).now_or_never().is_none());
+    assert!((&mut restart).now_or_never().is_none());
+    assert_eq!(write.await.unwrap_err(), ProposeError::Unknown);
+    inner.consensus.store(Arc::new(restart.await.unwrap()));
+    drop(guard);
     node.shutdown().await.unwrap();
 }
 

@@ -249,12 +249,12 @@ impl RaftNode {
         let error = match consensus.raft.with_raft_state(|_| ()).await {
             Err(fatal) => self.fatal_to_propose_error(&fatal),
             Ok(()) if self.inner.is_stopping() => ProposeError::Stopping,
-            Ok(()) => {
-                let storage_error = self.inner.health.write_rejection_error();
-                storage_error.unwrap_or_else(|| {
-                    restart_required_error("Raft dropped a write without a result")
-                })
-            }
+            Ok(()) => match self.inner.health.write_rejection_error() {
+                Some(storage_error) => storage_error,
+                // A restart with new timeouts stops the command queue before openraft.
+                None if consensus.stopped.is_cancelled() => ProposeError::Unknown,
+                None => restart_required_error("Raft dropped a write without a result"),
+            },
         };
         match error {
             ProposeError::Unknown => error,
