@@ -60,11 +60,8 @@ impl AutopilotPlanner {
             now,
             healthy.map(|(peer, _)| peer.id).collect(),
         );
-        let servers: Vec<TaggedServer> = members
-            .iter()
-            .filter(|member| is_in_datacenter(member, datacenter))
-            .filter_map(parse_server_tags)
-            .collect();
+        let servers = members.iter().filter(|member| is_in_datacenter(member, datacenter));
+        let servers = discard_former_names(cluster, servers.filter_map(parse_server_tags));
         let failed = cluster.peers.iter().filter(|peer| {
             servers
                 .iter()
@@ -157,6 +154,27 @@ fn parse_server_tags(member: &Member) -> Option<TaggedServer> {
         is_voter: !member.tags.is_non_voter(),
     };
     Some(TaggedServer { peer, status: member.status, cluster: member.tags.cluster() })
+}
+
+/// Keeps one server for each Raft ID, because gossip also lists a renamed server under its former
+/// names. A live member takes precedence, and then the name in the Raft membership.
+fn discard_former_names(
+    cluster: &ClusterStatus,
+    servers: impl Iterator<Item = TaggedServer>,
+) -> Vec<TaggedServer> {
+    let rank = |server: &TaggedServer| {
+        let is_same = |peer: &RaftPeer| peer.id == server.peer.id && peer.node == server.peer.node;
+        (server.status == MemberStatus::Alive, cluster.peers.iter().any(is_same))
+    };
+    let mut current: Vec<TaggedServer> = Vec::new();
+    for server in servers {
+        match current.iter_mut().find(|it| it.peer.id == server.peer.id) {
+            Some(other) if rank(other) < rank(&server) => *other = server,
+            Some(_) => {}
+            None => current.push(server),
+        }
+    }
+    current
 }
 
 /// Removes a server that will not return: it has left, or its node has lost its data and now has a

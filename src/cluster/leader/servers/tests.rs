@@ -118,6 +118,24 @@ fn left_or_wiped_servers_are_removed_immediately() {
 }
 
 #[test]
+fn former_name_does_not_affect_a_renamed_server() {
+    let cluster = cluster_status(&[1, 2, 3, 4], &[]);
+    let members = |former, current| {
+        let others = [1, 2, 3].map(|id| server_member(id, ALIVE, &[]));
+        [&others[..], &[named_server("former", 4, former, &[]), server_member(4, current, &[])]]
+            .concat()
+    };
+    for former in [ALIVE, FAILED, MemberStatus::Left] {
+        check_peer_changes(&cluster, &members(former, ALIVE), &[0, 100], &[None, None]);
+    }
+    let down = members(MemberStatus::Left, FAILED);
+    check_peer_changes(&cluster, &down, &[0, 10], &[None, Some(PeerChange::Remove(4))]);
+    let renamed = members(ALIVE, MemberStatus::Left);
+    let added = parse_server_tags(&renamed[3]).unwrap().peer;
+    check_peer_changes(&cluster, &renamed, &[0], &[Some(PeerChange::Add(added))]);
+}
+
+#[test]
 fn refusing_server_is_retried_without_blocking_others() {
     let (local, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
     let members =
