@@ -89,6 +89,7 @@ pub(in crate::gossip) struct PoolDriver {
     pub(in crate::gossip) keyring: Keyring,
     pub(in crate::gossip) requests: mpsc::Receiver<PoolRequest>,
     pub(in crate::gossip) members: watch::Sender<Arc<Vec<Member>>>,
+    pub(in crate::gossip) pruned: watch::Sender<Vec<Member>>,
     pub(in crate::gossip) publishing_paused_until: Option<Now>,
     /// The encoded member list of a large pool, and its expiry.
     pub(in crate::gossip) shared_list: Option<(Now, Bytes)>,
@@ -274,6 +275,9 @@ impl PoolDriver {
         let members = self.membership.members_if_changed();
         let has_new_suspects = !self.suspects.borrow().iter().eq(self.membership.suspects());
         let has_changed = members.is_some() || has_new_suspects;
+        if members.is_some() {
+            self.pruned.send_replace(self.membership.pruned_members());
+        }
         if let Some(members) = members.filter(|it| *it != **self.members.borrow()) {
             GossipLogger::log_status_changes(&self.members.borrow(), &members);
             if let Some(tracker) = &mut self.coordinate_tracker {

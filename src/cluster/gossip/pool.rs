@@ -64,6 +64,7 @@ pub struct PoolOptions {
 pub struct GossipPool {
     requests: mpsc::Sender<PoolRequest>,
     members: watch::Receiver<Arc<Vec<Member>>>,
+    pruned: watch::Receiver<Vec<Member>>,
     suspects: watch::Receiver<Vec<NodeName>>,
     unreachable: watch::Receiver<Vec<SocketAddr>>,
     coordinates: watch::Receiver<PoolCoordinates>,
@@ -126,6 +127,7 @@ impl GossipPool {
             keyring: options.keyring.clone(),
             requests: receiver,
             members: members_sender,
+            pruned: watch::Sender::default(),
             publishing_paused_until: None,
             shared_list: None,
             suspects: watch::Sender::default(),
@@ -142,6 +144,7 @@ impl GossipPool {
             file,
         };
         let (suspects, unreachable) = (task.suspects.subscribe(), task.unreachable.subscribe());
+        let pruned = task.pruned.subscribe();
         let (token, is_address_missing) =
             (stop.clone(), Arc::clone(&task.fallback.is_address_missing));
         tasks.spawn(in_current_sim_process(async move {
@@ -165,6 +168,7 @@ impl GossipPool {
         Ok(Self {
             requests,
             members,
+            pruned,
             suspects,
             unreachable,
             coordinates,
@@ -184,6 +188,12 @@ impl GossipPool {
     #[must_use]
     pub fn members(&self) -> watch::Receiver<Arc<Vec<Member>>> {
         self.members.clone()
+    }
+
+    /// Returns the members that `force-leave -prune` has recently removed from the list.
+    #[must_use]
+    pub fn pruned_members(&self) -> Vec<Member> {
+        self.pruned.borrow().clone()
     }
 
     /// Returns a watch on the sorted names of the members whose liveness this agent is checking.

@@ -124,6 +124,19 @@ impl PoolHandle {
         Arc::clone(&self.members.borrow())
     }
 
+    /// Like [`Self::members`], but appends the pruned members, which have left. The leader must
+    /// remove them from the catalog and from Raft, like any other member that has left.
+    pub(crate) fn members_including_pruned(&self) -> Arc<Vec<Member>> {
+        let mut members = self.members();
+        let mut pruned = self.pool.as_ref().map(GossipPool::pruned_members).unwrap_or_default();
+        // The two lists are published one after the other.
+        pruned.retain(|it| members.iter().all(|member| member.name != it.name));
+        if !pruned.is_empty() {
+            Arc::make_mut(&mut members).extend(pruned);
+        }
+        members
+    }
+
     /// Returns the members that are unreachable over UDP, if any.
     pub(crate) fn members_unreachable_over_udp(&self) -> Option<BlockedUdp> {
         self.pool.as_ref()?.watch_blocked_udp().borrow().clone()

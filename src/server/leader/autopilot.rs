@@ -73,7 +73,8 @@ impl AutopilotRunner {
             let cluster = term.raft.cluster_status();
             let settings = term.reader.load().autopilot_settings();
             let local = (&self.node, &self.datacenter);
-            let members = cluster.confirmed_servers(&term.reader.load(), &self.pool.members());
+            let members = self.pool.members_including_pruned();
+            let members = cluster.confirmed_servers(&term.reader.load(), &members);
             let members = admitted_members(&term.reader.load(), &members);
             let Some(change) = servers.plan_next_membership_change(
                 clock::now(),

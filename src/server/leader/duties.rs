@@ -102,7 +102,7 @@ impl LeaderDuties {
         let started = clock::monotonic();
         let view = term.reader.load_full();
         let autopilot = leader::plan_initial_autopilot_config(&view, &self.autopilot);
-        let members = self.members.members();
+        let members = self.members.members_including_pruned();
         let verdicts = self.liveness.verdicts();
         let absent = leader::find_absent_agents(&view, &members, clock::now());
         let own = leader::exclude_foreign_servers(&members, &term.raft.cluster_status().peers);

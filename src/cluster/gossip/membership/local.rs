@@ -359,6 +359,11 @@ impl Membership {
         }
     }
 
+    /// Returns the members that were recently removed from the member list with `force_leave`.
+    pub(in crate::gossip) fn pruned_members(&self) -> Vec<Member> {
+        self.roster.pruned_members().collect()
+    }
+
     /// Encodes a SWIM message as a datagram without any piggybacked membership updates. The message
     /// does not pass through foca's state machine.
     pub(super) fn encode_datagram_without_updates(

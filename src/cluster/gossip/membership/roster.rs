@@ -81,13 +81,10 @@ impl RosterEntry {
         Some(MemberRecord { tags: self.tags.clone(), left: self.left, reap_in_secs, ..record })
     }
 
-    /// Converts the entry to a public `Member`. Returns `None` if it is pruned, or until its tags,
-    /// which define its role, are known.
+    /// Converts the entry to a public `Member`. Returns `None` until its tags, which define its
+    /// role, are known.
     fn to_member(&self) -> Option<Member> {
         let identity = self.swim.as_ref()?.id();
-        if self.is_pruned {
-            return None;
-        }
         let tags = self.tags.as_ref()?;
         Some(Member {
             name: identity.name.clone(),
@@ -259,7 +256,11 @@ impl MemberRoster {
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = Member> {
-        self.entries.values().filter_map(RosterEntry::to_member)
+        self.entries.values().filter(|entry| !entry.is_pruned).filter_map(RosterEntry::to_member)
+    }
+
+    pub(super) fn pruned_members(&self) -> impl Iterator<Item = Member> {
+        self.entries.values().filter(|entry| entry.is_pruned).filter_map(RosterEntry::to_member)
     }
 }
 
