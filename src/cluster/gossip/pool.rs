@@ -35,7 +35,7 @@ use crate::gossip::membership::Membership;
 use crate::gossip::sockets::{PoolSockets, StreamDialer, enlarge_receive_buffer};
 use crate::gossip::stream::{self, ExchangeError};
 use crate::gossip::timing::GossipTiming;
-use crate::gossip::wire::{MemberFilter, StreamFrame, WireUserEvent};
+use crate::gossip::wire::{FrameError, MemberFilter, StreamFrame, WireUserEvent};
 use crate::gossip::{GossipError, inbound};
 
 #[derive(Clone, Debug)]
@@ -221,21 +221,27 @@ impl GossipPool {
 
     /// Tests over TCP whether the agent `name` runs at `to`. It need not be a member, and no member
     /// list changes.
-    pub async fn ping(&self, name: &NodeName, to: SocketAddr) -> PingOutcome {
+    ///
+    /// # Errors
+    /// Returns [`GossipError::KeyMismatch`] if the agent at `to` uses another gossip key.
+    pub async fn ping(&self, name: &NodeName, to: SocketAddr) -> Result<PingOutcome, GossipError> {
         let (local, datacenter) = self.sender();
         let filter = MemberFilter::One(name.clone());
         let frame = StreamFrame { filter, ..StreamFrame::new(local, datacenter) };
         match stream::send_request(to, frame, &*self.dialer, &self.keyring).await {
             // An agent that has withdrawn from the pool omits its own record.
             Ok(reply) if reply.sender.name == *name && !reply.records.is_empty() => {
-                PingOutcome::Answered
+                Ok(PingOutcome::Answered)
             }
             Err(ExchangeError::Connect(error))
                 if error.kind() == io::ErrorKind::ConnectionRefused =>
             {
-                PingOutcome::PortClosed
+                Ok(PingOutcome::PortClosed)
             }
-            Ok(_) | Err(_) => PingOutcome::Unanswered,
+            Err(ExchangeError::Frame(FrameError::Version(error))) if error.is_key_mismatch() => {
+                Err(GossipError::KeyMismatch { address: to, reason: error.to_string() })
+            }
+            Ok(_) | Err(_) => Ok(PingOutcome::Unanswered),
         }
     }
 

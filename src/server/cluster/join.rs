@@ -180,7 +180,7 @@ impl PoolJoiner {
                 Err(reason) => errors.push(reason),
             }
         }
-        let error = (answered == 0).then(|| JoinError::combine(&errors));
+        let error = (answered == 0).then(|| JoinError::combine(&errors).with_remedy());
         self.pool.set_join_error(error.clone());
         error.map_or(Ok(answered), |error| Err(error.message))
     }

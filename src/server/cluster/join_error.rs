@@ -28,6 +28,14 @@ impl JoinError {
         let cause = errors.iter().map(|it| it.cause).min().unwrap_or(JoinCause::Other);
         Self { cause, message: errors.iter().map(|it| &*it.message).collect::<Vec<_>>().join("; ") }
     }
+
+    /// Appends the remedy to the message, if the message does not imply it.
+    pub(super) fn with_remedy(mut self) -> Self {
+        if self.cause == JoinCause::GossipKey {
+            self.message = format!("{}; {MISSED_ROTATION_REMEDY}", self.message);
+        }
+        self
+    }
 }
 
 impl From<&GossipError> for JoinError {
@@ -46,3 +54,8 @@ impl From<&GossipError> for JoinError {
         Self { cause, message: error.to_string() }
     }
 }
+
+/// The keyring files override `encrypt`, so changing that setting alone has no effect.
+pub(crate) const MISSED_ROTATION_REMEDY: &str = "if an agent has missed a key rotation, delete \
+    `serf/*.keyring` in its data directory, and restart it with `encrypt` set to the key that \
+    `lictor keyring -list-primary` prints on a working agent";

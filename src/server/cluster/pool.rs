@@ -158,8 +158,12 @@ impl PoolHandle {
         self.pool.as_ref().map_or_else(|| watch::channel(Vec::new()).1, GossipPool::watch_suspects)
     }
 
-    pub(crate) async fn ping(&self, name: &NodeName, to: SocketAddr) -> PingOutcome {
-        let Some(pool) = &self.pool else { return PingOutcome::Unanswered };
+    pub(crate) async fn ping(
+        &self,
+        name: &NodeName,
+        to: SocketAddr,
+    ) -> Result<PingOutcome, GossipError> {
+        let Some(pool) = &self.pool else { return Ok(PingOutcome::Unanswered) };
         pool.ping(name, to).await
     }
 

@@ -2,6 +2,7 @@
 //!
 //! This is a separate task, because the leader loop waits for its proposals.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::problems::{ProblemList, ProblemSource};
-use lictor_cluster::gossip::pause_after_pass;
+use lictor_base::util::list::abbreviate_list;
+use lictor_cluster::gossip::{GossipError, pause_after_pass};
 use lictor_cluster::leader::{
     LivenessJudge, LivenessPlan, LivenessTimeouts, NodeLiveness, NodeSources, Verdicts,
 };
@@ -27,6 +29,7 @@ use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::contacts::{AgentContacts, ContactAges};
+use crate::cluster::join_error::MISSED_ROTATION_REMEDY;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::{ClusterContext, RpcEndpoint};
 use crate::diagnostics::reachability::describe_unreachable_members;
@@ -48,7 +51,7 @@ pub(crate) struct LivenessMonitor {
 }
 
 enum ProbeResult {
-    Ping(NodeName, PingOutcome),
+    Ping(NodeName, Result<PingOutcome, GossipError>),
     Contacts(ContactAges),
     /// A server is too old to report its callers.
     OlderServer,
@@ -69,6 +72,8 @@ impl LeaderTask for LivenessMonitor {
         );
         let (mut pool, mut absent) = (self.pool.clone(), self.absent_agents.subscribe());
         let mut suspects = pool.watch_suspects();
+        // The agents whose latest ping has revealed another gossip key.
+        let mut locked_out = BTreeSet::new();
         let mut failovers = term.reader.register_waiter(vec![Topic::Maintenance]);
         while let Some(cluster) = self.status_with_quorum().filter(|it| it.term == term.number) {
             let mut plan = {
@@ -90,7 +95,7 @@ impl LeaderTask for LivenessMonitor {
             self.start_probes(&plan, &cluster, &probes);
             let pause = POLL_INTERVAL_MIN.max(pause_after_pass(pool.members().len()));
             let delay = plan.next_poll.map(|delay| delay.saturating_sub(pause));
-            self.publish(term.number, plan);
+            self.publish(term.number, plan, &locked_out);
             let next_poll = async {
                 sleep(pause).await;
                 tokio::select! {
@@ -106,14 +111,14 @@ impl LeaderTask for LivenessMonitor {
                 biased;
                 // A thousand pings would use up the task's budget in every turn. On a busy server, the
                 // next poll would then be so late that the judge discards its evidence.
-                () = unconstrained(self.record_results(&mut probes, &mut judge)) => {}
+                () = unconstrained(self.record_results(&mut probes, &mut judge, &mut locked_out)) => {}
                 () = next_poll => {}
             }
         }
     }
 
     fn clean_up(&self) {
-        self.publish(0, LivenessPlan::default());
+        self.publish(0, LivenessPlan::default(), &BTreeSet::new());
     }
 }
 
@@ -185,11 +190,12 @@ impl LivenessMonitor {
         for (name, address) in plan.pings.iter().cloned() {
             probes.push(Box::pin(async move {
                 let outcome = timeout(time_limit, self.pool.ping(&name, address)).await;
-                if outcome != Ok(PingOutcome::Answered) {
+                let outcome = outcome.unwrap_or(Ok(PingOutcome::Unanswered));
+                if !matches!(outcome, Ok(PingOutcome::Answered)) {
                     // If few agents survive, their regular probes take long to reach every member.
                     self.pool.probe(&name);
                 }
-                ProbeResult::Ping(name, outcome.unwrap_or(PingOutcome::Unanswered))
+                ProbeResult::Ping(name, outcome)
             }));
         }
         if plan.callers.is_empty() {
@@ -212,10 +218,22 @@ impl LivenessMonitor {
     }
 
     /// Passes the results of the probes to the judge. Never returns.
-    async fn record_results(&self, probes: &mut RunningProbes<'_>, judge: &mut LivenessJudge) {
+    async fn record_results(
+        &self,
+        probes: &mut RunningProbes<'_>,
+        judge: &mut LivenessJudge,
+        locked_out: &mut BTreeSet<NodeName>,
+    ) {
         while let Some(result) = probes.next().await {
             match result {
-                ProbeResult::Ping(name, outcome) => judge.record_ping(self.now(), &name, outcome),
+                ProbeResult::Ping(name, Ok(outcome)) => {
+                    judge.record_ping(self.now(), &name, outcome);
+                    locked_out.remove(&name);
+                }
+                ProbeResult::Ping(name, Err(_key_mismatch)) => {
+                    judge.record_ping(self.now(), &name, PingOutcome::Unanswered);
+                    locked_out.insert(name);
+                }
                 ProbeResult::Proposed => {}
                 ProbeResult::OlderServer => judge.record_older_server(),
                 ProbeResult::Contacts(ages) => judge.record_contacts(self.now(), &ages),
@@ -224,10 +242,13 @@ impl LivenessMonitor {
         std::future::pending::<()>().await;
     }
 
-    fn publish(&self, term: u64, plan: LivenessPlan) {
-        let blocked = describe_unreachable_members(&plan.blocked);
+    fn publish(&self, term: u64, plan: LivenessPlan, locked_out: &BTreeSet<NodeName>) {
+        let (with_other_key, blocked): (Vec<_>, Vec<_>) =
+            plan.blocked.into_iter().partition(|(name, _)| locked_out.contains(name));
+        let causes =
+            [describe_unreachable_members(&blocked), describe_key_mismatch(&with_other_key)];
         let silence = plan.is_holding_back.then(|| self.describe_silence());
-        self.problems.set(ProblemSource::Liveness, blocked.into_iter().chain(silence));
+        self.problems.set(ProblemSource::Liveness, causes.into_iter().flatten().chain(silence));
         let verdicts = (term, plan.verdicts);
         self.verdicts.send_if_modified(|current| std::mem::replace(current, verdicts) != *current);
     }
@@ -247,6 +268,17 @@ impl LivenessMonitor {
         Now::default().after(self.pool.uptime())
     }
 }
+
+/// Describes the running agents, if any, that cannot gossip with the leader because the keys differ.
+fn describe_key_mismatch(agents: &[(NodeName, SocketAddr)]) -> Option<AgentProblem> {
+    (!agents.is_empty()).then(|| {
+        let names = abbreviate_list(agents.iter().map(|(name, _)| name), NAMES_LISTED_MAX);
+        let cause = format!("The gossip key of {names} differs from the leader's");
+        AgentProblem::warning("gossip key", &cause, MISSED_ROTATION_REMEDY)
+    })
+}
+
+const NAMES_LISTED_MAX: usize = 3;
 
 /// A leader without a quorum for this long may be isolated, so it discards its evidence.
 const QUORUM_AGE_MAX: Duration = Duration::from_secs(2);
