@@ -340,6 +340,26 @@ fn secure_cluster_rotates_gossip_key_and_requires_token() {
 }
 
 #[test]
+fn keyring_commands_name_a_failed_agent_on_standard_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let settings = ["-datacenter", "skipped", "-encrypt", "MDEyMzQ1Njc4OWFiY2RlZg=="];
+    let server = TestAgent::server(dir.path()).args(settings).start();
+    let client = server.client_agent("spare7").args(settings).start();
+    let members = || server.http_ok("GET", "/v1/agent/members", "").replace(' ', "");
+    wait_until("the client agent is a member", || members().contains("spare7"));
+    client.kill();
+    wait_until("the client agent has failed", || members().contains(r#""Status":4"#));
+    for action in ["-install=ZmVkY2JhOTg3NjU0MzIxMA==", "-list"] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
+        command.env_clear().env("CONSUL_HTTP_ADDR", server.http.to_string());
+        let output = command.args(["keyring", action]).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("skips spare7 (failed)"));
+        assert!(!String::from_utf8_lossy(&output.stdout).contains("spare7"));
+    }
+}
+
+#[test]
 fn leader_limits_the_writes_that_a_follower_forwards() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let limits = r#"limits { request_limits { mode = "enforcing" write_rate = 0 } }"#;

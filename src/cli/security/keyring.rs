@@ -4,9 +4,11 @@
 use std::fmt::Write as _;
 
 use clap::Args;
+use lictor_base::util::list::abbreviate_list;
 use reqwest::Method;
 use serde_json::json;
 
+use crate::api::agent::AgentMember;
 use crate::api::operator::KeyringResponse;
 use crate::arguments::warn_ignored_args;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
@@ -70,7 +72,9 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             let body = json!({ "Key": key }).to_string().into_bytes();
             let request = ApiRequest { method, ..ApiRequest::put("error", KEYRING_PATH, body) };
             let request = request.with_param("relay-factor", Some(flags.relay_factor.to_string()));
-            AgentClient::new_without_timeout(&flags.client, output)?.fetch(&request).map(drop)
+            let client = AgentClient::new_without_timeout(&flags.client, output)?;
+            warn_about_skipped_members(&client, output);
+            client.fetch(&request).map(drop)
         }
         _ => Err(CliError::message("Only a single action is allowed")),
     }
@@ -82,8 +86,9 @@ fn list(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let request = ApiRequest::get("error", KEYRING_PATH)
         .with_param("relay-factor", Some(flags.relay_factor.to_string()))
         .with_param("local-only", Some(flags.local_only.to_string()));
-    let pools: Vec<KeyringResponse> =
-        AgentClient::new_without_timeout(&flags.client, output)?.fetch_json(&request)?;
+    let client = AgentClient::new_without_timeout(&flags.client, output)?;
+    warn_about_skipped_members(&client, output);
+    let pools: Vec<KeyringResponse> = client.fetch_json(&request)?;
     let mut text = String::new();
     for pool in &pools {
         let name = if pool.wan { "WAN".to_owned() } else { format!("{} (LAN)", pool.datacenter) };
@@ -94,5 +99,23 @@ fn list(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
     output.print_lines(&text.lines().collect::<Vec<_>>())
 }
+
+/// Names the members that are not alive, because the servers neither contact nor count them.
+fn warn_about_skipped_members(client: &AgentClient, output: &mut Output) {
+    let members: Vec<AgentMember> =
+        client.try_fetch_json(&ApiRequest::get("error", "/v1/agent/members")).unwrap_or_default();
+    let skipped = members.iter().filter(|member| member.status() != "alive");
+    let skipped = skipped.map(|member| format!("{} ({})", member.name, member.status()));
+    let skipped = abbreviate_list(skipped, SKIPPED_LISTED_MAX);
+    if !skipped.is_empty() {
+        output.print_diagnostic(&format!(
+            "warning: this command skips {skipped}. An agent that lacks the primary key cannot \
+             rejoin, so start each one and repeat `-install` before `-use`; see `lictor help \
+             encryption`"
+        ));
+    }
+}
+
+const SKIPPED_LISTED_MAX: usize = 20;
 
 const KEYRING_PATH: &str = "/v1/operator/keyring";
