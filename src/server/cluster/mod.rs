@@ -406,9 +406,13 @@ async fn step_down_from_raft(raft: &RaftNode, is_leave: bool) {
         return;
     }
     if cluster.is_leader && is_voter(raft.id()) {
-        let transferred = raft.change_raft_peers(&Principal::Agent, PeerChange::Lead(None)).await;
-        if let Err(error) = transferred {
-            tracing::warn!(error = %error, "cannot transfer leadership before shutdown");
+        match raft.change_raft_peers(&Principal::Agent, PeerChange::Lead(None)).await {
+            // Followers forward writes to this server until they learn of the election. If their
+            // connections closed first, they could not know that those writes are safe to retry.
+            Ok(()) => tokio::time::sleep(cluster.heartbeat_interval).await,
+            Err(error) => {
+                tracing::warn!(error = %error, "cannot transfer leadership before shutdown");
+            }
         }
     }
     if is_leave {

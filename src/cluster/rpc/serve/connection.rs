@@ -13,6 +13,7 @@ use tokio_util::sync::{CancellationToken, PollSemaphore};
 use crate::rpc::LIVENESS_TICK;
 use crate::rpc::frame::{FrameKind, RpcFrame};
 use crate::rpc::framed::{FramedStream, IoProgress};
+use crate::rpc::serve::STOPPING_MESSAGE;
 use crate::rpc::serve::calls::{ActiveCalls, refusal_frame};
 
 pub(super) struct RpcServerConnection<'a, S> {
@@ -112,7 +113,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
             let Some(frame) = self.framed.next_frame()? else { break };
             match (frame, self.permit.take()) {
                 (RpcFrame::Call { id, .. }, _) if stop.is_cancelled() => {
-                    self.framed.queue_frame(refusal_frame(id, "this agent is about to stop"));
+                    self.framed.queue_frame(refusal_frame(id, STOPPING_MESSAGE));
                 }
                 (RpcFrame::Call { id, method, timeout, body }, Some(permit)) => {
                     if let Some(answer) = self.calls.start(id, method, timeout, body, permit) {

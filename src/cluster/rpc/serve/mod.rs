@@ -25,6 +25,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use self::calls::ActiveCalls;
 use self::connection::RpcServerConnection;
@@ -72,7 +73,13 @@ struct RpcListenerContext {
     lane_budgets: [Arc<Semaphore>; 4],
     enrolment_limiter: EnrolmentRateLimiter,
     refusal_warning: LogThrottle,
+    /// Ends the connections that carry requests.
     stop: CancellationToken,
+    /// Tracks those connections.
+    request_connections: TaskTracker,
+    /// Ends the listener and Raft's connections. It is cancelled after the requests have finished,
+    /// because a write needs Raft's messages to find the next leader and to learn its result.
+    close: CancellationToken,
 }
 
 /// The other end of a connection that carries calls.
@@ -121,8 +128,7 @@ pub async fn serve_streams<L>(
     L: Accept<Stream: IncomingStream, Peer = SocketAddr>,
 {
     let shared = Arc::new(RpcListenerContext::new(handler, options, stop.clone()));
-    let mut connections = JoinSet::new();
-    accept_until_stopped(&listener, "RPC", &mut connections, &stop, |connections, stream, peer| {
+    let on_connection = |connections: &mut JoinSet<()>, stream: L::Stream, peer: SocketAddr| {
         let shared = Arc::clone(&shared);
         let limiter = &shared.options.limiter;
         if let Some(connection_permit) = limiter.try_acquire(PeerAddress::Ip(peer.ip())) {
@@ -140,10 +146,13 @@ pub async fn serve_streams<L>(
                 stop.clone(),
             )));
         }
-    })
-    .await;
+    };
+    let mut connections = JoinSet::new();
+    let accepting =
+        accept_until_stopped(&listener, "RPC", &mut connections, &shared.close, on_connection);
+    let ((), has_finished) = tokio::join!(biased; accepting, shared.finish_requests());
     drop(listener);
-    if !wait_for_connections_to_close(&mut connections).await {
+    if !wait_for_connections_to_close(&mut connections).await || !has_finished {
         tracing::info!("aborted RPC calls that were still in flight at shutdown");
     }
 }
@@ -206,13 +215,31 @@ impl RpcListenerContext {
             enrolment_limiter: EnrolmentRateLimiter::default(),
             refusal_warning: LogThrottle::default(),
             stop,
+            request_connections: TaskTracker::new(),
+            close: CancellationToken::new(),
         }
+    }
+
+    /// Waits for `stop` and for the requests in flight, then cancels `close`. Returns whether the
+    /// requests have finished in time.
+    async fn finish_requests(&self) -> bool {
+        self.stop.cancelled().await;
+        self.request_connections.close();
+        let finished = timeout(REQUEST_DRAIN_TIMEOUT, self.request_connections.wait()).await;
+        self.close.cancel();
+        finished.is_ok()
+    }
+
+    /// Serves a connection that carries requests, and aborts it if it outlasts the shutdown.
+    async fn track_requests(&self, serving: impl Future<Output = ()>) {
+        let _tracked = self.request_connections.token();
+        self.close.run_until_cancelled(serving).await;
     }
 
     /// Performs the optional TLS handshake, then serves the connection.
     async fn handle_connection<I: IncomingStream>(self: &Arc<Self>, incoming: I, peer: SocketAddr) {
         let opening = timeout(self.options.handshake_timeout, incoming.accept_tls());
-        match self.stop.run_until_cancelled(opening).await {
+        match self.close.run_until_cancelled(opening).await {
             Some(Ok(Ok((stream, restriction)))) => {
                 tokio::select! {
                     biased;
@@ -242,7 +269,7 @@ impl RpcListenerContext {
             self.admit_to_lane(lane, restriction, peer).err().map(str::to_owned)
         });
         let accept = timeout(self.options.handshake_timeout, accept);
-        let hello = match self.stop.run_until_cancelled(accept).await {
+        let hello = match self.close.run_until_cancelled(accept).await {
             None => return,
             Some(Ok(Ok(hello))) => hello,
             Some(Ok(Err(error))) => {
@@ -262,7 +289,7 @@ impl RpcListenerContext {
             RpcLane::Requests => requests,
             RpcLane::Http => {
                 if let Some(http) = &self.options.http {
-                    http.serve(Box::new(stream), peer, &self.stop).await;
+                    self.track_requests(http.serve(Box::new(stream), peer, &self.stop)).await;
                 }
                 return;
             }
@@ -270,6 +297,9 @@ impl RpcListenerContext {
         };
         let is_restricted = restriction.refusal_reason(true).is_some();
         let caller = Caller { peer, hello, is_restricted };
+        if hello.lane == RpcLane::Requests {
+            return self.track_requests(self.serve_calls(stream, caller, budget)).await;
+        }
         if raft_threads::runtime_for_lane(hello.lane).is_none() {
             return self.serve_calls(stream, caller, budget).await;
         }
@@ -289,7 +319,8 @@ impl RpcListenerContext {
         };
         let calls = ActiveCalls::new(&*self.handler, hello.client_addr, is_allowed);
         let mut connection = RpcServerConnection::new(stream, calls, budget);
-        if let Err(cause) = connection.run(&self.stop).await {
+        let stop = if hello.lane == RpcLane::Requests { &self.stop } else { &self.close };
+        if let Err(cause) = connection.run(stop).await {
             tracing::debug!(%peer, lane = ?hello.lane, reason = %cause, "an RPC connection ended");
             if let Some(client_addr) = hello.client_addr {
                 (self.options.on_disconnect)(client_addr);
@@ -306,6 +337,9 @@ impl RpcListenerContext {
     ) -> Result<(), &'a str> {
         let refusal = match lane {
             RpcLane::Urgent | RpcLane::Log | RpcLane::State => restriction.refusal_reason(true),
+            RpcLane::Requests | RpcLane::Http | RpcLane::Enrolment if self.stop.is_cancelled() => {
+                Some(STOPPING_MESSAGE)
+            }
             RpcLane::Requests => restriction.refusal_reason(false),
             RpcLane::Http => {
                 let is_accepting = self.options.http.as_ref().is_some_and(|it| it.is_accepting());
@@ -334,7 +368,7 @@ impl RpcListenerContext {
             tracing::debug!(%peer, error = %error, "an RPC connection broke during the handshake");
             return;
         }
-        if self.refusal_warning.should_log() {
+        if !self.stop.is_cancelled() && self.refusal_warning.should_log() {
             tracing::warn!(%peer, reason = %error, "refused a connection to the RPC port");
         }
     }
@@ -350,6 +384,11 @@ pub const RPC_CONNECTION_METRICS: ConnectionMetrics = ConnectionMetrics {
 
 /// How long a refused connection stays open so that the client can read the reason.
 const LINGER_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The time that requests in flight have to finish at shutdown, as on the HTTP port.
+const REQUEST_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+const STOPPING_MESSAGE: &str = "this agent is about to stop";
 
 const NO_ENROLMENT_MESSAGE: &str = "this agent issues no certificates: it is a client agent, or a server without `-init` or `auto_encrypt.allow_tls`";
 
