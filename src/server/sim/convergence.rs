@@ -67,7 +67,7 @@ impl Simulation {
     fn find_lost_address(&self) -> Option<String> {
         let catalog = self.servers.reader(current_leader(&self.servers)?).load_full();
         self.all_hosts().into_iter().find_map(|host| {
-            let registered = catalog.node(&host.to_string())?.node.address.ip()?;
+            let registered = catalog.node(&self.hosts().node_name(host))?.node.address.ip()?;
             (registered != self.hosts().ip(host))
                 .then(|| format!("{host} still has the address {registered}"))
         })
@@ -183,7 +183,8 @@ impl Simulation {
     /// Describes an agent that is not running or that another agent does not see as alive, if any.
     fn find_member_not_alive(&self) -> Option<String> {
         let agents = self.hosts().running();
-        let expected: BTreeSet<String> = self.all_hosts().iter().map(ToString::to_string).collect();
+        let expected: BTreeSet<String> =
+            self.all_hosts().into_iter().map(|host| self.hosts().node_name(host)).collect();
         if agents.len() < expected.len() {
             return Some("not all agents are running".to_owned());
         }

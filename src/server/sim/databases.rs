@@ -342,10 +342,10 @@ async fn deploy(
 }
 
 fn may_deregister(action: &ScriptAction) -> bool {
-    use NodeAction::{Deregister, ForceLeave, StartEmpty, Stop, WipeDisk};
+    use NodeAction::{Deregister, ForceLeave, Prune, StartEmpty, Stop, WipeDisk};
     matches!(
         action,
-        ScriptAction::NodeAction(Deregister | ForceLeave | StartEmpty | Stop | WipeDisk, _)
+        ScriptAction::NodeAction(Deregister | ForceLeave | Prune | StartEmpty | Stop | WipeDisk, _)
     )
 }
 

@@ -1,5 +1,6 @@
 //! Adds applications to a generated script, and the events that concern whole agents rather than
-//! Raft: operator commands, restores, wiped agents, clock steps and long partitions.
+//! Raft: operator commands, restores, wiped agents, clock steps, long partitions, renames and
+//! rolled-back disks.
 
 use std::time::Duration;
 
@@ -47,6 +48,25 @@ pub(super) fn add_applications(script: &mut SimScript, rng: &mut Rng) {
     }
 }
 
+/// Adds at most one event that an operator causes. The other steps keep their order and intervals.
+pub(super) fn add_operator_events(script: &mut SimScript, rng: &mut Rng) {
+    let (choice, at) = (rng.u8(0..8), script.steps.last().map_or(Duration::ZERO, |last| last.at));
+    let is_enrolled = script.protection == Protection::Enrolled;
+    let mut builder = EventBuilder { script, rng, at };
+    match choice {
+        0 | 1 if is_enrolled => builder.rotate_key_without_one_machine(),
+        0 | 1 => builder.roll_back_server(),
+        2 => builder.rename_server(),
+        3 => builder.stop_leader_under_relayed_writes(),
+        4 => {
+            builder.at = builder.random_earlier_time();
+            builder.restart(NodeAction::Kill, Some(NodeAction::Prune));
+        }
+        _ => {}
+    }
+    script.steps.sort_by_key(|step| step.at);
+}
+
 struct EventBuilder<'a> {
     script: &'a mut SimScript,
     rng: &'a mut Rng,
@@ -86,6 +106,10 @@ impl EventBuilder<'_> {
         servers.chain((1..=self.script.agents).map(NodeSelector::Agent)).collect()
     }
 
+    fn nodes_and_added_servers(&self) -> Vec<NodeSelector> {
+        (1..=self.script.agents).map(NodeSelector::Agent).chain([NodeSelector::All]).collect()
+    }
+
     fn add_to_random_node(&mut self, action: NodeAction) {
         let node = self.rng.choice(self.nodes()).unwrap();
         self.add(ScriptAction::NodeAction(action, vec![node]), 0);
@@ -100,6 +124,85 @@ impl EventBuilder<'_> {
         for action in [Some(end), meanwhile, Some(NodeAction::Start)].into_iter().flatten() {
             self.add(ScriptAction::NodeAction(action, vec![node]), 2_500);
         }
+    }
+
+    fn random_earlier_time(&mut self) -> Duration {
+        Duration::from_millis(self.rng.u64(..=u64::try_from(self.at.as_millis()).unwrap()))
+    }
+
+    /// Applies the actions to `node`, and waits for the given number of seconds after each.
+    fn add_sequence(&mut self, node: NodeSelector, actions: &[(NodeAction, u64)]) {
+        for (action, seconds) in actions {
+            self.add(ScriptAction::NodeAction(*action, vec![node]), 0);
+            self.at += Duration::from_secs(*seconds);
+        }
+    }
+
+    /// Ends the faults of the network, starts every node, and lets the cluster recover.
+    fn recover(&mut self) {
+        self.add(ScriptAction::Heal, 0);
+        self.add(ScriptAction::NodeAction(NodeAction::Start, self.nodes_and_added_servers()), 0);
+        self.at += Duration::from_secs(5);
+    }
+
+    /// Copies a server's disk at any time, and rolls it back once all other servers have its data.
+    fn roll_back_server(&mut self) {
+        use NodeAction::{CopyDisk, Demote, Kill, Remove, RollBackDisk, Start, WipeDisk};
+        // A rollback breaks Raft's assumptions, so no other data may be lost. The applications
+        // would also lose their registrations.
+        let loses_data = self.script.has_restore()
+            || [WipeDisk, Remove, Demote].into_iter().any(|it| self.script.has_node_action(it));
+        if loses_data || self.script.has_applications || self.script.servers < 3 {
+            return;
+        }
+        let (server, end) = (NodeSelector::Server(self.rng.u8(1..=self.script.servers)), self.at);
+        self.at = self.random_earlier_time();
+        self.add_sequence(server, &[(Kill, 0), (CopyDisk, 0), (Start, 0)]);
+        self.at = end;
+        self.recover();
+        // If the server was the leader, the others first elect its successor.
+        self.add_sequence(server, &[(Kill, 5), (RollBackDisk, 0), (Start, 0)]);
+    }
+
+    /// Restarts a server under a new name. The applications would still use its former name.
+    fn rename_server(&mut self) {
+        if self.script.has_applications {
+            return;
+        }
+        let server = NodeSelector::Server(self.rng.u8(1..=self.script.servers));
+        self.recover();
+        let end = if self.rng.bool() { (NodeAction::Stop, 5) } else { (NodeAction::Kill, 0) };
+        self.add_sequence(server, &[end, (NodeAction::Rename, 0), (NodeAction::Start, 5)]);
+        let removal =
+            self.rng.choice([None, Some(NodeAction::ForceLeave), Some(NodeAction::Prune)]);
+        if let Some(removal) = removal.flatten() {
+            self.add_sequence(server, &[(removal, 1)]);
+        }
+    }
+
+    /// Precedes all other steps, because writes may fail while an earlier fault has effects.
+    fn stop_leader_under_relayed_writes(&mut self) {
+        if self.script.servers < 3 || self.script.agents == 0 {
+            return;
+        }
+        self.script.steps.iter_mut().for_each(|step| step.at += Duration::from_secs(7));
+        self.at = Duration::from_secs(3);
+        self.add(ScriptAction::ExpectRelayedWrites(Duration::from_secs(1)), 500);
+        self.add_sequence(NodeSelector::Leader, &[(NodeAction::Stop, 3)]);
+        self.add_sequence(NodeSelector::All, &[(NodeAction::Start, 0)]);
+    }
+
+    /// Rotates the gossip key while a client agent is off, and later gives it the new key.
+    fn rotate_key_without_one_machine(&mut self) {
+        let Some(agent) = self.rng.choice(1..=self.script.agents).map(NodeSelector::Agent) else {
+            return;
+        };
+        self.recover();
+        self.add_sequence(agent, &[(NodeAction::Kill, 5)]);
+        self.add(ScriptAction::RotateKey, 0);
+        self.at += Duration::from_secs(3);
+        self.add_sequence(agent, &[(NodeAction::Start, 5)]);
+        self.add(ScriptAction::NodeAction(NodeAction::Rekey, self.nodes_and_added_servers()), 0);
     }
 
     /// Adds one event after the cluster has recovered, when few agents have another reason to sync.

@@ -1,15 +1,20 @@
 //! Applies script actions to the simulated servers, client agents and network.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use lictor_base::model::time::Now;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
 
 use crate::sim::evidence::apply_instance_event;
 use crate::sim::hosts::HostId;
 use crate::sim::membership::MembershipRequest;
-use crate::sim::operator::OperatorRequest;
+use crate::sim::operator::{NEW_GOSSIP_KEY, OperatorRequest};
+use crate::sim::process::ProcessControl;
 use crate::sim::script::{NodeAction, NodeSelector, ScriptAction};
 use crate::sim::simulation::{Simulation, current_leader};
+use crate::sim::site::Site;
 
 impl Simulation {
     pub(super) fn apply(&mut self, action: &ScriptAction) {
@@ -35,6 +40,8 @@ impl Simulation {
             ScriptAction::Delay(time) => self.servers.net.set_delay_max(*time),
             ScriptAction::SaveSnapshot => self.ask_operator(OperatorRequest::SaveSnapshot),
             ScriptAction::RestoreSnapshot => self.ask_operator(OperatorRequest::RestoreSnapshot),
+            ScriptAction::RotateKey => self.ask_operator(OperatorRequest::RotateKey),
+            ScriptAction::ExpectRelayedWrites(time) => self.start_relayed_writes(*time),
             ScriptAction::ExpectWrite(_) => {}
             ScriptAction::NodeAction(node_action, selectors) => {
                 for host in self.resolve_hosts(selectors) {
@@ -72,8 +79,10 @@ impl Simulation {
             (NodeAction::RewindClock(time), Some(control)) => {
                 control.process.set_clock(|now| Now(0).after(now.since(Now(0).after(time))));
             }
+            (NodeAction::Rekey, Some(process)) => self.restart_with_new_key(host, &process),
             (
                 NodeAction::Stop
+                | NodeAction::Rekey
                 | NodeAction::Interrupt
                 | NodeAction::Pause(_)
                 | NodeAction::SkewClock(_)
@@ -90,6 +99,7 @@ impl Simulation {
             }
             (NodeAction::BlockUdp, _) => self.servers.net.block_udp(hosts.ip(host)),
             (NodeAction::ForceLeave, _) => self.ask_operator(OperatorRequest::ForceLeave(host)),
+            (NodeAction::Prune, _) => self.ask_operator(OperatorRequest::Prune(host)),
             (NodeAction::Deregister, _) => self.ask_operator(OperatorRequest::Deregister(host)),
             // The script parser rejects all other actions for client agents.
             (node_action, _) => {
@@ -106,6 +116,9 @@ impl Simulation {
                 self.servers.configure_replacement_servers(number..=number, self.agents.ip(1));
                 self.start(HostId::Server(number));
             }
+            (NodeAction::CopyDisk, _) => self.servers.copy_disk(number),
+            (NodeAction::RollBackDisk, _) => self.servers.roll_back_disk(number),
+            (NodeAction::Rename, _) => self.servers.rename(number),
             (NodeAction::FailDisk, Some(disk)) => {
                 if let Some(process) = self.servers.process(number) {
                     disk.fail_writes();
@@ -119,6 +132,40 @@ impl Simulation {
             (change, _) => {
                 self.membership_requests.send(MembershipRequest { change, number }).unwrap();
             }
+        }
+    }
+
+    /// Applies the manual's remedy to an agent that has missed the rotation of the gossip key.
+    fn restart_with_new_key(&mut self, host: HostId, process: &ProcessControl) {
+        let keyrings = process.machine.data_dir.join("serf");
+        let Ok(keys) = fs_err::read(keyrings.join("local.keyring")) else { return };
+        if serde_json::from_slice::<Vec<String>>(&keys).unwrap()[0] == NEW_GOSSIP_KEY {
+            return;
+        }
+        self.hosts().kill(host);
+        fs_err::remove_dir_all(keyrings).unwrap();
+        let site = self.servers.site();
+        let common_config = format!(r#"{} encrypt = "{NEW_GOSSIP_KEY}""#, site.common_config);
+        self.servers.set_site(Site { common_config, ..site.clone() });
+        self.start(host);
+        self.servers.set_site(site);
+    }
+
+    /// Writes through each running client agent for `time`, and reports its first failed write.
+    fn start_relayed_writes(&mut self, time: Duration) {
+        let end = Instant::now() + time;
+        for agent in self.agents.numbers().filter_map(|number| self.agents.agent(number)) {
+            let health = self.health.clone();
+            self.tasks.spawn(async move {
+                while Instant::now() < end {
+                    let response = agent.send("PUT /v1/kv/relayed", &Value::Null).await;
+                    if let Some(failed) = response.filter(|it| it.status != 200) {
+                        let (name, reason) = (agent.name(), String::from_utf8_lossy(&failed.body));
+                        return health.report(&format!("a write through {name} fails: {reason}"));
+                    }
+                    sleep(RELAYED_WRITE_PAUSE).await;
+                }
+            });
         }
     }
 
@@ -176,3 +223,6 @@ impl Simulation {
         selectors.iter().flat_map(resolve).collect()
     }
 }
+
+/// The pause is short, so that a write arrives during a leadership transfer.
+const RELAYED_WRITE_PAUSE: Duration = Duration::from_millis(2);

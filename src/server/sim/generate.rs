@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use crate::sim::events::add_applications;
+use crate::sim::events::{add_applications, add_operator_events};
 use crate::sim::fleet::generate_fleet_script;
 use crate::sim::lasting::generate_unrepaired_script;
 use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, SimScript};
@@ -63,6 +63,7 @@ pub(super) fn generate_script(seed: u64) -> SimScript {
             }
         }
     }
+    add_operator_events(&mut builder.script, &mut Rng::with_seed(seed.rotate_left(32) ^ 1));
     builder.script
 }
 

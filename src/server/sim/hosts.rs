@@ -63,6 +63,14 @@ impl Hosts {
         }
     }
 
+    /// Returns the host's node name, which differs from its ID after a `rename`.
+    pub(super) fn node_name(&self, host: HostId) -> String {
+        match host {
+            HostId::Server(number) => self.servers.node_name(number).to_string(),
+            HostId::Agent(_) => host.to_string(),
+        }
+    }
+
     pub(super) fn ip(&self, host: HostId) -> IpAddr {
         match host {
             HostId::Server(number) => self.servers.ip(number),

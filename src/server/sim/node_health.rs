@@ -86,6 +86,10 @@ impl HealthMonitor {
         std::mem::take(&mut lock(&self.state).violations)
     }
 
+    pub(super) fn report(&self, violation: &str) {
+        lock(&self.state).violations.push(format!("at {}, {violation}", self.now()));
+    }
+
     /// Checks a script's `expect` step.
     pub(super) fn check(&self, expectation: Expectation, selected: &[HostId]) {
         let names: BTreeSet<String> = selected.iter().map(ToString::to_string).collect();
@@ -94,7 +98,21 @@ impl HealthMonitor {
             let wrong = selected.iter().filter(|host| is_wrong(&state.nodes[host]));
             wrong.map(ToString::to_string).collect()
         };
+        let find_at_leader = |is_right: &dyn Fn(&SimServer, &str) -> bool| -> Vec<String> {
+            let (names, leader) =
+                (selected.iter().map(|it| self.hosts.node_name(*it)), self.leaders().pop());
+            names.filter(|name| !leader.as_ref().is_some_and(|it| is_right(it, name))).collect()
+        };
+        let find_peer = |leader: &SimServer, name: &str| {
+            leader.node.cluster_status().peers.into_iter().find(|it| it.node.as_str() == name)
+        };
         let wrong = match expectation {
+            Expectation::Voter => find_at_leader(&|leader, name| {
+                find_peer(leader, name).is_some_and(|it| it.is_voter)
+            }),
+            Expectation::Absent => find_at_leader(&|leader, name| {
+                find_peer(leader, name).is_none() && leader.reader.load().node(name).is_none()
+            }),
             Expectation::NeverFailed => find(&|node| node.has_failed),
             Expectation::Held => find(&|node| !node.was_held),
             Expectation::NeverHeld => find(&|node| node.was_held),
@@ -161,7 +179,8 @@ impl HealthMonitor {
                 && it.service().is_some_and(|it| it.as_str() == RELIABLE_DATABASE)
                 && it.target.node().is_some_and(|it| it.as_str() == host.to_string())
         });
-        let entry = view.node(&host.to_string()).filter(|it| it.serf_health().is_some())?;
+        let entry =
+            view.node(&self.hosts.node_name(host)).filter(|it| it.serf_health().is_some())?;
         // After a move or a wipe, the catalog still describes the agent's predecessor.
         let is_same_agent = entry.node.address.ip() == Some(self.hosts.ip(host))
             && self

@@ -102,6 +102,11 @@ pub(super) enum ScriptAction {
     /// `restore`: restores the latest snapshot. That undoes writes, so the run does not check for
     /// lost writes.
     RestoreSnapshot,
+    /// `rotate-key`: replaces the gossip key of an `enrolled` cluster on the agents that are alive.
+    RotateKey,
+    /// `expect relayed-writes 2s`: writes through every client agent for this long, and asserts that
+    /// no write fails.
+    ExpectRelayedWrites(Duration),
     /// `expect write 5s`: asserts that a write sent after this step is acknowledged within this
     /// time.
     ExpectWrite(Duration),
@@ -124,6 +129,10 @@ pub(super) enum Expectation {
     StableMembers,
     /// `problems`: the leader reports problems of exactly these agents.
     Problems,
+    /// `voter`: they are voters now, under their current names.
+    Voter,
+    /// `absent`: they are neither in the leader's catalog nor Raft peers.
+    Absent,
 }
 
 /// A fault or operation that applies to one server or client agent.
@@ -152,6 +161,15 @@ pub(super) enum NodeAction {
     Renumber,
     /// Erases the node's disk. The node must be stopped.
     WipeDisk,
+    /// `copy-disk n1`: saves a copy of the server's data directory. The server must be stopped.
+    CopyDisk,
+    /// `roll-back n1`: replaces a stopped server's data directory with that copy. Raft may lose
+    /// writes if another server fails before this one has caught up.
+    RollBackDisk,
+    /// `rename n1`: gives the server a new node name from its next start on.
+    Rename,
+    /// `rekey a1`: restarts a running node with the new gossip key, if it has missed `rotate-key`.
+    Rekey,
     /// Makes the server's disk writes fail until it is restarted.
     FailDisk,
     /// `fill n1`: leaves too little free space on the server's disk for it to accept writes.
@@ -168,8 +186,10 @@ pub(super) enum NodeAction {
     SkewClock(Duration),
     /// `rewind n1 1h`: moves the node's clock back by this much, until it restarts.
     RewindClock(Duration),
-    /// `force-leave a1`: makes the node leave, if it has failed.
+    /// `force-leave a1`: makes the node leave, if it has failed. It uses the node's first name.
     ForceLeave,
+    /// `prune a1`: like `force-leave`, but also removes the node from the member lists.
+    Prune,
     /// `deregister a1`: deletes the node and its services through the catalog API.
     Deregister,
     /// Drops all packets that the node sends.
@@ -218,6 +238,11 @@ const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("start", NodeAction::Start),
     ("start-empty", NodeAction::StartEmpty),
     ("force-leave", NodeAction::ForceLeave),
+    ("prune", NodeAction::Prune),
+    ("copy-disk", NodeAction::CopyDisk),
+    ("roll-back", NodeAction::RollBackDisk),
+    ("rename", NodeAction::Rename),
+    ("rekey", NodeAction::Rekey),
     ("deregister", NodeAction::Deregister),
     ("stop", NodeAction::Stop),
     ("interrupt", NodeAction::Interrupt),
@@ -257,6 +282,8 @@ const EXPECTATIONS: &[(&str, Expectation)] = &[
     ("failed", Expectation::Failed),
     ("stable-members", Expectation::StableMembers),
     ("problems", Expectation::Problems),
+    ("voter", Expectation::Voter),
+    ("absent", Expectation::Absent),
 ];
 
 fn find_by_keyword<T: Copy>(table: &[(&str, T)], keyword: &str) -> Option<T> {
@@ -296,6 +323,15 @@ impl FromStr for SimScript {
 impl SimScript {
     pub(super) fn has_restore(&self) -> bool {
         self.steps.iter().any(|step| step.action == ScriptAction::RestoreSnapshot)
+    }
+
+    pub(super) fn has_rollback(&self) -> bool {
+        self.has_node_action(NodeAction::RollBackDisk)
+    }
+
+    pub(super) fn has_node_action(&self, action: NodeAction) -> bool {
+        let mut actions = self.steps.iter().map(|step| &step.action);
+        actions.any(|it| matches!(it, ScriptAction::NodeAction(other, _) if *other == action))
     }
 
     pub(super) fn lag_max(&self) -> Duration {
@@ -355,9 +391,13 @@ fn parse_action(words: &[&str]) -> Result<ScriptAction, String> {
         ("heal", []) => Ok(ScriptAction::Heal),
         ("save", []) => Ok(ScriptAction::SaveSnapshot),
         ("restore", []) => Ok(ScriptAction::RestoreSnapshot),
+        ("rotate-key", []) => Ok(ScriptAction::RotateKey),
         ("off", [time]) => Ok(ScriptAction::Outage(parse_time(time)?)),
         ("delay", [time]) => Ok(ScriptAction::Delay(parse_time(time)?)),
         ("expect", ["write", time]) => Ok(ScriptAction::ExpectWrite(parse_time(time)?)),
+        ("expect", ["relayed-writes", time]) => {
+            Ok(ScriptAction::ExpectRelayedWrites(parse_time(time)?))
+        }
         ("expect", [word, selectors @ ..]) => {
             let expectation =
                 find_by_keyword(EXPECTATIONS, word).ok_or("there is no such expectation")?;
@@ -401,6 +441,8 @@ fn parse_node_action(node_action: NodeAction, selectors: &[&str]) -> Result<Scri
         | NodeAction::SkewClock(_)
         | NodeAction::RewindClock(_)
         | NodeAction::ForceLeave
+        | NodeAction::Prune
+        | NodeAction::Rekey
         | NodeAction::Deregister => {}
         _ if selectors.iter().any(is_agent) => return Err("only servers can do that".to_owned()),
         _ => {}
@@ -508,6 +550,10 @@ impl fmt::Display for ScriptStep {
             ScriptAction::Heal => write!(out, "heal"),
             ScriptAction::SaveSnapshot => write!(out, "save"),
             ScriptAction::RestoreSnapshot => write!(out, "restore"),
+            ScriptAction::RotateKey => write!(out, "rotate-key"),
+            ScriptAction::ExpectRelayedWrites(time) => {
+                write!(out, "expect relayed-writes {}", GoDuration(*time))
+            }
             ScriptAction::Outage(time) => write!(out, "off {}", GoDuration(*time)),
             ScriptAction::Delay(time) => write!(out, "delay {}", GoDuration(*time)),
             ScriptAction::ExpectWrite(time) => write!(out, "expect write {}", GoDuration(*time)),

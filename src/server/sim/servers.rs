@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::{Deref, RangeInclusive};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -55,6 +56,8 @@ struct SimServersState {
     dir: TempDir,
     /// The third octet of the IP address of each server that was moved to a new address.
     subnets: BTreeMap<u8, u8>,
+    /// How often each server has been renamed.
+    renames: BTreeMap<u8, u8>,
     rng: Rng,
 }
 
@@ -99,6 +102,7 @@ impl SimServers {
             data_dirs: 0,
             dir: create_temp_dir(),
             subnets: BTreeMap::new(),
+            renames: BTreeMap::new(),
             rng,
         };
         (1..=bootstrap_expect).for_each(|number| {
@@ -174,7 +178,7 @@ impl SimServers {
         });
         let disk = disk.clone();
         let machine = Machine {
-            name: server_node_name(number).to_string(),
+            name: state.node_name(number).to_string(),
             host: self.net.attach_process(state.ip(number)),
             data_dir: disk.data_dir().to_owned(),
             config: state.config(number, &disk),
@@ -201,6 +205,41 @@ impl SimServers {
         let mut state = lock(&self.state);
         if state.process(number).is_none() {
             state.disks.remove(&number);
+        }
+    }
+
+    /// Saves a copy of a stopped server's data directory. Does nothing if it is running.
+    pub(super) fn copy_disk(&self, number: u8) {
+        if let (None, Some(disk)) = (self.process(number), self.disk(number)) {
+            let copy = disk.data_dir().with_extension("copy");
+            if copy.exists() {
+                fs_err::remove_dir_all(&copy).unwrap();
+            }
+            copy_directory(disk.data_dir(), &copy);
+        }
+    }
+
+    /// Replaces a stopped server's data directory with its copy, if there is one.
+    pub(super) fn roll_back_disk(&self, number: u8) {
+        if let (None, Some(disk)) = (self.process(number), self.disk(number))
+            && let copy = disk.data_dir().with_extension("copy")
+            && copy.exists()
+        {
+            fs_err::remove_dir_all(disk.data_dir()).unwrap();
+            fs_err::rename(copy, disk.data_dir()).unwrap();
+        }
+    }
+
+    /// Changes the node name with which a server starts. Its host name stays.
+    pub(super) fn rename(&self, number: u8) {
+        *lock(&self.state).renames.entry(number).or_default() += 1;
+    }
+
+    pub(super) fn node_name(&self, number: u8) -> NodeName {
+        let state = lock(&self.state);
+        match state.process(number) {
+            Some(process) => NodeName::new(&process.machine.name).unwrap(),
+            None => state.node_name(number),
         }
     }
 
@@ -256,7 +295,7 @@ impl SimServers {
     pub(crate) fn raft_peer(&self, number: u8) -> Option<RaftPeer> {
         let id = self.disk(number)?.id;
         let address = SocketAddr::new(self.ip(number), RPC_PORT);
-        Some(RaftPeer { id, node: server_node_name(number), address, is_voter: true })
+        Some(RaftPeer { id, node: self.node_name(number), address, is_voter: true })
     }
 
     /// Waits until a server holds the leader lease, and returns its number.
@@ -312,6 +351,13 @@ impl SimServers {
 }
 
 impl SimServersState {
+    fn node_name(&self, number: u8) -> NodeName {
+        match self.renames.get(&number) {
+            Some(count) => NodeName::new(&format!("n{number}-{count}")).unwrap(),
+            None => server_node_name(number),
+        }
+    }
+
     fn ip(&self, number: u8) -> IpAddr {
         let subnet = self.subnets.get(&number).copied().unwrap_or_default();
         IpAddr::from([10, 0, subnet, number])
@@ -338,7 +384,7 @@ impl SimServersState {
         } else {
             String::new()
         };
-        let (name, data_dir) = (server_node_name(number), disk.data_dir());
+        let (name, data_dir) = (self.node_name(number), disk.data_dir());
         let (name, data_dir_id) = (name.as_str(), disk.id);
         site.config(&Identity { name, is_server: true, data_dir, data_dir_id }) + &membership
     }
@@ -348,6 +394,18 @@ impl SimServersState {
 /// fsyncs.
 pub(super) fn create_temp_dir() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
+}
+
+fn copy_directory(from: &Path, to: &Path) {
+    fs_err::create_dir(to).unwrap();
+    for entry in fs_err::read_dir(from).unwrap().map(Result::unwrap) {
+        let target = to.join(entry.file_name());
+        if entry.file_type().unwrap().is_dir() {
+            copy_directory(&entry.path(), &target);
+        } else {
+            fs_err::copy(entry.path(), target).unwrap();
+        }
+    }
 }
 
 fn server_node_name(number: u8) -> NodeName {

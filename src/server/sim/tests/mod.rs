@@ -52,6 +52,8 @@ mod revoked_token;
 
 mod unsynced;
 
+mod gossip_key;
+
 mod timeline;
 
 use std::io::Write as _;
@@ -118,6 +120,9 @@ mod scripts {
         slow_network standbys_lost_with_primary tags_change_behind_a_bridge
         tags_change_during_isolation tags_change_without_budget token_after_restart updates
         updates_at_a_wrong_clock wiped_server write_at_a_failed_disk
+        leader_stops_under_relayed_writes missed_key_rotation pruned_nodes
+        renamed_after_a_crash renamed_server rolled_back_before_joining rolled_back_behind_the_log
+        rolled_back_follower
     }
 }
 
@@ -139,6 +144,15 @@ fn script_round_trips_through_text() {
     ] {
         let actual = line.parse::<SimScript>().unwrap_err();
         assert!(actual.ends_with(message), "{actual}");
+    }
+}
+
+#[test]
+fn generator_combines_a_rollback_with_no_other_loss() {
+    let scripts: Vec<_> = (0..500).map(generate_script).filter(SimScript::has_rollback).collect();
+    assert!(!scripts.is_empty());
+    for text in scripts.iter().map(ToString::to_string) {
+        assert!(!["wipe", "restore", "remove"].iter().any(|it| text.contains(it)), "{text}");
     }
 }
 
