@@ -129,15 +129,14 @@ impl AgentTask {
         let failing = LazyCell::new(|| find_failing_owners(before));
         let mut ended = CheckOwners::new();
         for (_, old, new) in diff_maps(&before.checks, &after.checks) {
+            // Otherwise a crash would restore the saved state of an earlier check with this ID.
+            self.schedule_persisting_check_states(STATES_WRITE_DELAY);
             let [old, new] = [old, new].map(|check| check.map(|it| &it.definition));
             let Some(new) = new else {
                 let maintenance = old.filter(|it| it.probe == Probe::Maintenance);
                 ended.extend(maintenance.map(|it| it.service_id.clone()));
                 continue;
             };
-            if old.is_none() && new.probe == Probe::Maintenance {
-                self.schedule_persisting_check_states(STATES_WRITE_DELAY);
-            }
             if old.is_some_and(|old| Arc::ptr_eq(old, new)) || !is_evaluated_by_agent(new) {
                 continue;
             }

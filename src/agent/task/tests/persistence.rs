@@ -94,6 +94,27 @@ async fn unchanged_heartbeat_is_persisted_within_ttl() {
     harness.shutdown().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn new_registration_replaces_the_persisted_state_of_a_removed_check() {
+    let dir = tempfile::tempdir().unwrap();
+    let harness = AgentHarness::start(HarnessOptions {
+        data_dir: Some(dir.path()),
+        ..HarnessOptions::default()
+    });
+    let states = dir.path().join("agent/states.json");
+    let is_persisted = |status| fs::read_to_string(&states).is_ok_and(|it| it.contains(status));
+    let register =
+        || harness.agent.register_service(service("web", vec![ttl_check("c", 999)]), false);
+    register().await.unwrap();
+    harness.agent.update_ttl(&check_id("c"), HealthStatus::Warning, String::new()).await.unwrap();
+    harness.wait_until("written", |_| is_persisted("warning")).await;
+    harness.agent.deregister_service(&service_id("web")).await.unwrap();
+    register().await.unwrap();
+    let elapsed = harness.wait_until("written again", |_| is_persisted("critical")).await;
+    assert!(elapsed < seconds(2), "{elapsed:?}");
+    harness.shutdown().await;
+}
+
 /// Restarts an agent with a persisted state for the 30-second TTL check `c` that expires in
 /// `remaining_s` seconds. Asserts the check's state immediately and 29 seconds later.
 async fn check_restored_state(
