@@ -196,11 +196,16 @@ fn repeat_request(head: &Parts, started: Instant) -> Request<()> {
 
 /// Subtracts `elapsed` from the `wait` parameter of `uri`. Returns `None` if the server's default
 /// applies, because the parameter is absent or zero.
+///
+/// A `cached` read of another datacenter waits only briefly. That datacenter may have been recovered
+/// with lower indexes, and the client agent that refreshes the read has not seen the failure.
 fn shorten_wait(uri: &Uri, elapsed: Duration) -> Option<Uri> {
     let mut params: Vec<String> = uri.query()?.split('&').map(str::to_owned).collect();
+    let has = |name| params.iter().any(|param| param.split('=').next() == Some(name));
+    let wait_max = if has("cached") && has("dc") { CACHED_REPEAT_WAIT_MAX } else { Duration::MAX };
     let param = params.iter_mut().find(|param| param.starts_with("wait="))?;
     let wait = parse_duration(param.strip_prefix("wait=")?).ok().filter(|wait| !wait.is_zero())?;
-    *param = format!("wait={}ms", wait.saturating_sub(elapsed).as_millis().max(1));
+    *param = format!("wait={}ms", wait.saturating_sub(elapsed).min(wait_max).as_millis().max(1));
     Uri::try_from(format!("{}?{}", uri.path(), params.join("&"))).ok()
 }
 
@@ -216,6 +221,9 @@ const READ_RETRIES_MAX: u32 = 2;
 /// Lower bound for how long a request waits for an available server. It must be long enough to open
 /// a connection.
 const HOLD_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+
+/// Leaves a follower the time to catch up, so that a repeated read does not return older data.
+const CACHED_REPEAT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Delay before trying the next server after a failed connection attempt.
 const RETRY_DELAY: Duration = Duration::from_millis(50);

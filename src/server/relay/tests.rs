@@ -274,6 +274,24 @@ async fn frozen_server_causes_failover() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn cached_read_of_a_recovered_datacenter_does_not_wait_for_its_old_index() {
+    let (lost, recovered) = (leader_server(), leader_server());
+    let harness = RelayHarness::new(vec![lost.router.clone(), recovered.router.clone()]);
+    // A server forwards such a read, because it has no cache of responses.
+    let rules = HttpRules { allows_cached: false, ..HttpRules::default() };
+    harness.agent.rules.store(Arc::new(rules));
+    let fails = async {
+        wait_for_blocking_queries(&lost, 1).await;
+        harness.network.cut_link(1);
+        Instant::now()
+    };
+    let read = harness.request("GET /v1/health/service/db?cached&dc=dc1&index=1000&wait=300s");
+    let (response, failed) = tokio::join!(read, fails);
+    assert!(response.starts_with("200"), "{response}");
+    assert!(failed.elapsed() < Duration::from_secs(10), "{:?}", failed.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn request_waits_for_server_until_hold_timeout() {
     let harness = RelayHarness::new(Vec::new());
     let started = Instant::now();
