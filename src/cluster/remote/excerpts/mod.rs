@@ -32,6 +32,9 @@ pub struct ExcerptStore {
     entries: BTreeMap<ExcerptKey, CachedExcerpt>,
     /// The keys of the entries that contain each node.
     keys_by_node: BTreeMap<NodeName, BTreeSet<ExcerptKey>>,
+    /// The nodes that the entries contain, but the catalog omits because their ID has another name
+    /// there. Each has that ID.
+    hidden_nodes: BTreeMap<NodeName, String>,
     /// The estimated memory of the nodes in all entries.
     bytes: usize,
 }
@@ -256,15 +259,29 @@ impl ExcerptStore {
                 changes.merge(change.apply(&mut self.catalog, revision));
                 continue;
             }
-            let merged = self.merge_node_from_cache_entries(name);
-            changes.merge(apply::update_cached_node(
-                &mut self.catalog,
-                revision,
-                name,
-                merged.as_ref(),
-            ));
+            changes.merge(self.rebuild_node(name, revision));
+        }
+        // A restore or a rollback can undo a rename, and then the name with the older row remains.
+        let free = self.hidden_nodes.iter().filter(|(_, id)| self.catalog.node_by_id(id).is_none());
+        for name in free.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            changes.merge(self.rebuild_node(&name, revision));
         }
         changes.merge(self.rebuild_token_permissions(key));
+        changes
+    }
+
+    /// Replaces a node in the catalog with its data from all entries.
+    fn rebuild_node(&mut self, name: &NodeName, revision: Revision) -> Changes {
+        self.hidden_nodes.remove(name);
+        let merged = self.merge_node_from_cache_entries(name);
+        let owner = merged.as_ref().and_then(|it| self.catalog.node_by_id(&it.node.id));
+        let other = owner.map(|it| Arc::clone(&it.node)).filter(|it| it.name != *name);
+        let changes = apply::update_cached_node(&mut self.catalog, revision, name, merged.as_ref());
+        if let Some(other) = other {
+            let hidden =
+                if self.catalog.node(name.folded()).is_some() { &other.name } else { name };
+            self.hidden_nodes.insert(hidden.clone(), other.id.clone());
+        }
         changes
     }
 
