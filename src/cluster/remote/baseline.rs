@@ -84,6 +84,7 @@ impl Baseline {
             at_least,
             level,
             is_compact: request.is_compact,
+            digest: request.digest,
             ..SubscribeRequest::default()
         }))
     }

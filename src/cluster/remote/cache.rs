@@ -155,6 +155,8 @@ impl CatalogCache {
             contact,
             revision_min,
             epoch: 0,
+            rejected_digest: None,
+            mismatch_count: 0,
             outage: OutageTracker::default(),
             command_level: CommandLevel::CURRENT,
             prefetcher,
@@ -512,13 +514,9 @@ impl CatalogCache {
         if Some(CommandLevel::TAKEOVER) <= answer.level {
             state.keys_max = EXCERPTS_MAX;
         }
-        if let Some(prefetch) = &request.prefetch {
-            let change = state.prefetcher.apply_prefetch_response(
-                prefetch,
-                answer.prefetch.take(),
-                answer.prefetch_pause,
-            );
-            state.queue_prefetch_change_for_file(change, &self.shared);
+        state.apply_prefetch_page(request, &mut answer, &self.shared);
+        if answer.has_other_digest {
+            state.handle_rejected_digest(request);
         }
         let mut last = Some(SubscribeOutcome::Cached);
         // A response has the order of its request.

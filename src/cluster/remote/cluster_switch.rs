@@ -95,8 +95,6 @@ impl CatalogCache {
         // The revisions of the old cluster do not show which failures are new.
         state.outage.forget();
         state.excerpts.mark_all_entries_outdated();
-        // Ignore the return value. It would only request a rewrite of the cache file, and
-        // `needs_rewrite` was already set above.
         state.prefetcher.refetch_all_services();
         state.publisher.publish_and_wake_topics(state.excerpts.view(), [&Topic::Restore]);
         self.shared.resubscribe.notify_one();

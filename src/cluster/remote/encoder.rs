@@ -50,14 +50,17 @@ impl ExcerptEncoder {
             return encode_message(&build_global_token_excerpt(view, key));
         }
         let revision = view.revision_for_cache_key(key);
+        let add_digest = |it| Excerpt { digest: view.digest_for_cache_key(key), ..it };
         let Some(service) = find_large_service(view, key) else {
-            return encode_or_refuse(Some(view.collect_for_client_cache(key, known)), revision);
+            let excerpt = add_digest(view.collect_for_client_cache(key, known));
+            return encode_or_refuse(Some(excerpt), revision);
         };
         let id = ([revision, known], key.clone(), format);
         if let Some(encoded) = lock(&self.shared).excerpts.get(&id) {
             return encoded.clone();
         }
-        let encoded = encode_or_refuse(self.build(view, service, known, format), revision);
+        let excerpt = self.build(view, service, known, format).map(add_digest);
+        let encoded = encode_or_refuse(excerpt, revision);
         let SharedExcerpts { excerpts, bytes } = &mut *lock(&self.shared);
         while (SHARED_BYTES_MAX < *bytes || SHARED_EXCERPTS_MAX <= excerpts.len())
             && let Some((_, oldest)) = excerpts.pop_first()

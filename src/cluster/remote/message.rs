@@ -8,6 +8,7 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, DeflateEncoder};
 use lictor_base::model::number::Revision;
+use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::{CommandLevel, ExcerptKey};
 use lictor_state::cluster::RpcError;
 use serde::de::DeserializeOwned;
@@ -43,6 +44,9 @@ pub(super) struct SubscribeRequest {
     /// Whether the agent accepts compressed data and an `InstanceDelta`, as it does from 0.18.0 on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_compact: bool,
+    /// The sum of the digests of the cached services and nodes. Servers up to 0.18.0 ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) digest: Option<Digest>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -85,6 +89,9 @@ pub(super) struct SubscribeResponse {
     /// those keys. Servers before 0.16.0 omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) has_baseline: Option<bool>,
+    /// Whether the request has the server's revision for every key, but another digest.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_other_digest: bool,
 }
 
 impl SubscribeResponse {
@@ -164,6 +171,7 @@ mod tests {
                 is_leader: None,
                 allows_burst: false,
                 has_baseline: None,
+                has_other_digest: false,
                 revision: Revision(10),
                 age: Some(wait),
                 prefetch: None,

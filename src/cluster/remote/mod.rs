@@ -34,6 +34,8 @@ mod outage;
 
 mod outdated;
 
+mod mismatch;
+
 mod file;
 
 mod cache;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::OutageBaseline;
+use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
@@ -20,6 +21,7 @@ use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::excerpts::{ExcerptStore, PROVISIONAL};
 use crate::remote::file::{CacheLogEntry, CacheSnapshot, CacheWrite, ExcerptChange};
+use crate::remote::message::{SubscribeRequest, SubscribeResponse};
 use crate::remote::outage::OutageTracker;
 use crate::remote::prefetch::{PrefetchChange, PrefetchPage, PrefetchStore, Prefetcher};
 
@@ -36,6 +38,9 @@ pub(super) struct CatalogCacheState {
     pub(super) revision_min: Revision,
     /// Counts the switches to another cluster. Revisions are comparable only within one epoch.
     pub(super) epoch: u64,
+    /// The latest digest of the whole cache that a server has rejected.
+    pub(super) rejected_digest: Option<Digest>,
+    pub(super) mismatch_count: u64,
     pub(super) outage: OutageTracker,
     /// The level in the latest response of a server, or `CURRENT` if it had none.
     pub(super) command_level: CommandLevel,
@@ -110,7 +115,11 @@ impl CatalogCacheState {
         }
         let change = ExcerptChange::new(key.clone(), known, Some(excerpt.clone()));
         let was_replaced = excerpt.follows_restore || self.excerpts.is_entry_outdated(key);
+        let had_mismatch = self.excerpts.has_mismatch(key);
         let mut changes = self.excerpts.apply_update(key, known, excerpt, now)?;
+        if !had_mismatch && self.excerpts.has_mismatch(key) {
+            self.record_mismatch("a cached service or node");
+        }
         self.excerpts.update_completeness(key, &self.prefetcher.store);
         if is_new && let ExcerptKey::Node(name) = key {
             // The view can now answer for the node, even if its data has not changed.
@@ -196,6 +205,22 @@ impl CatalogCacheState {
         outcome
     }
 
+    /// Moves the prefetched services from `response` into their store.
+    pub(super) fn apply_prefetch_page(
+        &mut self,
+        request: &SubscribeRequest,
+        response: &mut SubscribeResponse,
+        shared: &CatalogCacheInner,
+    ) {
+        let Some(prefetch) = &request.prefetch else { return };
+        let (page, pause) = (response.prefetch.take(), response.prefetch_pause);
+        let change = self.prefetcher.apply_prefetch_response(prefetch, page, pause);
+        if matches!(change, PrefetchChange::Mismatch) {
+            self.record_mismatch("the copy of the prefetched services");
+        }
+        self.queue_prefetch_change_for_file(change, shared);
+    }
+
     /// Queues a change to the prefetched services for the next write of the cache file.
     pub(super) fn queue_prefetch_change_for_file(
         &mut self,
@@ -206,7 +231,7 @@ impl CatalogCacheState {
             _ if shared.file.is_none() => return,
             PrefetchChange::None => return,
             PrefetchChange::Page(page) => self.unwritten.pages.push(page),
-            PrefetchChange::Reset => self.unwritten.needs_rewrite = true,
+            PrefetchChange::Reset | PrefetchChange::Mismatch => self.unwritten.needs_rewrite = true,
         }
         shared.needs_save.notify_one();
     }
@@ -324,6 +349,8 @@ pub(super) fn restore_cache(
     let stored =
         excerpts.revisions().map(|(_, it)| it).chain([prefetched.required_server_revision()]);
     let revision_min = stored.fold(revision_min, Revision::max);
+    // Tokens have no digest that would reveal a rollback of the servers, but they are small.
+    excerpts.download_again(|key| matches!(key, ExcerptKey::Token(_)));
     if is_from_older_version {
         excerpts.mark_all_entries_outdated();
         prefetched.reset_fetch_progress();

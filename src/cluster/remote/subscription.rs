@@ -87,7 +87,12 @@ pub async fn handle_subscription(
             ..SubscribeResponse::default()
         }));
     }
-    wait_until_response_is_due(reader, &shared.pacer, &request, &status).await;
+    let has_other_digest = subscriber == SubscriberKind::LocalDc
+        && status().age < STALE_AGE_MIN
+        && has_other_digest(&reader.load(), &request);
+    if !has_other_digest {
+        wait_until_response_is_due(reader, &shared.pacer, &request, &status).await;
+    }
     let format = match subscriber {
         SubscriberKind::RemoteDc => ExcerptFormat::GlobalTokens,
         SubscriberKind::LocalDc if request.is_compact => ExcerptFormat::Compact,
@@ -100,6 +105,7 @@ pub async fn handle_subscription(
             level,
             allows_burst: shared.pacer.record_response(request.known.len()),
             has_baseline,
+            has_other_digest,
             ..collect_changes(&reader.load(), shared, &request, format)
         })
     };
@@ -153,7 +159,18 @@ fn is_download(request: &SubscribeRequest) -> bool {
 
 fn has_changes(view: &View, request: &SubscribeRequest) -> bool {
     request.prefetch.as_ref().is_some_and(|it| it.known != prefetch::last_change_revision(view))
-        || request.known.iter().any(|(key, known)| view.revision_for_cache_key(key) != *known)
+        || has_changed_keys(view, request)
+}
+
+fn has_changed_keys(view: &View, request: &SubscribeRequest) -> bool {
+    request.known.iter().any(|(key, known)| view.revision_for_cache_key(key) != *known)
+}
+
+/// Returns whether the agent's data differs although its revisions are current. If one of them is not,
+/// the agent's next call is compared instead.
+fn has_other_digest(view: &View, request: &SubscribeRequest) -> bool {
+    let digests = request.known.iter().filter_map(|(key, _)| view.digest_for_cache_key(key));
+    request.digest.is_some_and(|it| !has_changed_keys(view, request) && it != digests.sum())
 }
 
 /// Collects the data of each subscribed key whose revision differs from the agent's, up to the

@@ -15,11 +15,14 @@ use crate::remote::baseline::Baseline;
 use crate::remote::cache::CatalogCache;
 use crate::remote::cluster_switch::RollbackEvidence;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse};
+use crate::remote::mismatch::MISMATCH_METRIC;
 use crate::remote::subscription::TOO_MANY_KEYS;
 
 impl CatalogCache {
     /// Keeps the cache up to date and persisted until `stop` is cancelled.
     pub async fn run(self, stop: CancellationToken) {
+        // Export the counter before the first mismatch, so that `rate` sees that mismatch.
+        metrics::counter!(MISMATCH_METRIC).increment(0);
         let work = async {
             tokio::join!(self.run_subscription(), self.run_eviction(), self.run_cache_file_writer())
         };
@@ -76,9 +79,10 @@ impl CatalogCache {
                     let is_current = response.age.is_none();
                     let (allows_burst, has_changes) =
                         (response.allows_burst, !response.changed.is_empty());
-                    self.apply_subscription_response(&request, response);
                     // A response has a size limit, so only an empty one proves that nothing is left.
-                    if is_current && !has_changes {
+                    let is_complete = !has_changes && !response.has_other_digest;
+                    self.apply_subscription_response(&request, response);
+                    if is_current && is_complete {
                         let _ = self.shared.first_refresh.set(());
                     }
                     rollback = RollbackEvidence::default();
@@ -156,6 +160,7 @@ impl CatalogCache {
             level,
             delta: None,
             is_compact: true,
+            digest: state.digest_for_request(),
         }
     }
 

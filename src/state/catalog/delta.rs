@@ -17,7 +17,7 @@ pub struct InstanceDelta {
     /// The nodes of the new and changed instances, without their other instances.
     pub changed: Vec<NodeExcerpt>,
     pub removed: Vec<(NodeName, ServiceId)>,
-    /// The size of the new version, by which the receiver notices that its old version was wrong.
+    /// The size of the new version, which version 0.18.0 compares in place of a digest.
     pub instance_count: usize,
 }
 

@@ -15,6 +15,7 @@ use lictor_base::model::number::{Priority, Revision};
 use lictor_base::model::service::Service;
 
 use crate::catalog::delta::ChangeLog;
+use crate::catalog::digest::LazyDigest;
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
 
 impl Catalog {
@@ -33,12 +34,13 @@ impl Catalog {
         if let Some(entry) = self.nodes.get_mut(&name) {
             let entry = Arc::make_mut(entry);
             entry.node = Arc::clone(node);
-            entry.revision = entry.revision.max(revision);
+            entry.record_change(revision);
         } else {
             let (services, checks) = (OrdMap::new(), OrdMap::new());
             let node_checks = Arc::default();
             let node = Arc::clone(node);
-            let entry = NodeEntry { revision, node, services, checks, node_checks };
+            let digest = LazyDigest::default();
+            let entry = NodeEntry { revision, node, services, checks, node_checks, digest };
             self.nodes.insert(name.clone(), Arc::new(entry));
         }
         self.edit_node_instances(&name, revision, |instance| instance.node = Arc::clone(node));
@@ -64,7 +66,7 @@ impl Catalog {
         let Some(entry) = self.nodes.get_mut(node) else { return };
         let entry = Arc::make_mut(entry);
         entry.services.insert(id.clone(), Arc::clone(service));
-        entry.revision = entry.revision.max(revision);
+        entry.record_change(revision);
         let instance = Arc::new(Instance {
             node: Arc::clone(&entry.node),
             service: Arc::clone(service),
@@ -81,6 +83,7 @@ impl Catalog {
         let prioritized_instances = usize::from(service.priority != Priority::default());
         if let Some(service_entry) = self.services.get_mut(&name) {
             let service_entry = Arc::make_mut(service_entry);
+            service_entry.digest.add_instance(&instance);
             service_entry.instances.insert(key.clone(), instance);
             service_entry.prioritized_instances += prioritized_instances;
             // The service name takes the letter case of the most recently registered instance.
@@ -94,6 +97,7 @@ impl Catalog {
                 prioritized_instances,
                 revision,
                 changes: ChangeLog::default(),
+                digest: LazyDigest::default(),
             };
             self.services.insert(name, Arc::new(service_entry));
         }
@@ -110,7 +114,7 @@ impl Catalog {
         if let Some(entry) = self.nodes.get_mut(node) {
             let entry = Arc::make_mut(entry);
             entry.services.remove(id);
-            entry.revision = entry.revision.max(revision);
+            entry.record_change(revision);
         }
     }
 
@@ -120,7 +124,7 @@ impl Catalog {
         let Some(entry) = self.nodes.get_mut(&node) else { return };
         let entry = Arc::make_mut(entry);
         let before = entry.checks.insert(check.id.clone(), Arc::clone(check));
-        entry.revision = entry.revision.max(revision);
+        entry.record_change(revision);
         // If the check moved to another service, remove it from the old service's list.
         let service_id_of =
             |check: &Arc<Check>| check.service.as_ref().map(|service| service.id.clone());
@@ -142,7 +146,7 @@ impl Catalog {
         let Some(entry) = self.nodes.get_mut(node) else { return };
         let entry = Arc::make_mut(entry);
         let Some(check) = entry.checks.remove(id) else { return };
-        entry.revision = entry.revision.max(revision);
+        entry.record_change(revision);
         self.edit_list_containing_check(&check, revision, |checks| remove_check_by_id(checks, id));
     }
 
@@ -198,7 +202,9 @@ impl Catalog {
         let service_entry = Arc::make_mut(service_entry);
         let key = (node.clone(), id.clone());
         if let Some(instance) = service_entry.instances.get_mut(&key) {
+            service_entry.digest.remove_instance(instance);
             change(Arc::make_mut(instance));
+            service_entry.digest.add_instance(instance);
         }
         service_entry.record_change(key, revision);
     }
@@ -221,7 +227,9 @@ impl Catalog {
         let Some(service_entry) = self.services.get_mut(&service.name) else { return };
         let service_entry = Arc::make_mut(service_entry);
         let key = (node.clone(), id.clone());
-        service_entry.instances.remove(&key);
+        if let Some(removed) = service_entry.instances.remove(&key) {
+            service_entry.digest.remove_instance(&removed);
+        }
         service_entry.prioritized_instances -= usize::from(service.priority != Priority::default());
         service_entry.record_change(key, revision);
         if service_entry.instances.is_empty() {
@@ -237,6 +245,14 @@ impl Catalog {
         if let Some(ip) = node.address.ip() {
             self.node_addresses.remove(&(ip, node.name.clone()));
         }
+    }
+}
+
+impl NodeEntry {
+    fn record_change(&mut self, revision: Revision) {
+        self.revision = self.revision.max(revision);
+        // Subscribers receive a changed node in full, so hashing it again adds little.
+        self.digest = LazyDigest::default();
     }
 }
 

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::acl::TokenGrants;
 use crate::acl::stored::SecretHash;
 use crate::catalog::delta::InstanceDelta;
+use crate::catalog::digest::Digest;
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
 
 /// Identifies a service, node or token that a client agent caches. This type is part of the RPC
@@ -50,6 +51,9 @@ pub struct Excerpt {
     /// Updates `packed`, or else the agent's copy. `nodes` and `unchanged` are then empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delta: Option<InstanceDelta>,
+    /// The digest of the whole service or node at `revision`. Servers up to 0.18.0 omit this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<Digest>,
     /// If a token was requested, its grants. `None` if no token has the secret.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grants: Option<Arc<TokenGrants>>,

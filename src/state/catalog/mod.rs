@@ -50,6 +50,8 @@ pub mod excerpt;
 
 pub mod delta;
 
+pub mod digest;
+
 pub mod coordinates;
 
 pub mod prepared;

@@ -27,6 +27,7 @@ use crate::catalog::acl::AclTables;
 use crate::catalog::backup::BackupDecoder;
 use crate::catalog::coordinates::NodeCoordinates;
 use crate::catalog::delta::ChangeLog;
+use crate::catalog::digest::LazyDigest;
 use crate::catalog::failover::FailoverRecords;
 use crate::catalog::pki::Pki;
 use crate::catalog::prepared::CompiledQuery;
@@ -179,6 +180,7 @@ pub struct NodeEntry {
     pub checks: OrdMap<CheckId, Arc<Check>>,
     /// The node-level checks, sorted by ID. All instances on the node share this list.
     pub node_checks: Arc<Vec<Arc<Check>>>,
+    pub(in crate::catalog) digest: LazyDigest,
 }
 
 impl NodeEntry {
@@ -211,6 +213,7 @@ pub struct ServiceEntry {
     /// large service need not visit every instance.
     pub prioritized_instances: usize,
     pub(in crate::catalog) changes: ChangeLog,
+    pub(in crate::catalog) digest: LazyDigest,
 }
 
 /// A service instance, joined with its node and checks so that readers need no further lookups.

@@ -15,6 +15,7 @@ use lictor_base::model::time::Now;
 use lictor_state::acl::TokenGrants;
 use lictor_state::catalog::apply::InstanceChange;
 use lictor_state::catalog::delta::InstanceDelta;
+use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Changes;
 use lictor_state::catalog::view::{AccessFlag, ExcerptSet};
@@ -42,9 +43,13 @@ pub struct ExcerptStore {
 struct CachedExcerpt {
     /// The catalog revision at which this service, node or token last changed on the servers.
     revision: Revision,
-    /// Set while the data did not come from the current servers.
+    /// Set while the data must be downloaded in full, because it may not be the current servers'.
     is_outdated: bool,
     nodes: BTreeMap<NodeName, NodeExcerpt>,
+    /// The digest of `nodes`.
+    digest: Digest,
+    /// Whether the latest update has left other data than its server has.
+    has_mismatch: bool,
     /// The token's permissions, if this cache entry is for an ACL token.
     grants: Option<Arc<TokenGrants>>,
     /// Set if this cache entry was read since `accessed_at`.
@@ -57,13 +62,11 @@ type ChangedNodes = [BTreeMap<NodeName, NodeExcerpt>; 2];
 
 impl CachedExcerpt {
     fn apply_delta(&mut self, delta: InstanceDelta) -> ChangedNodes {
-        let (expected, [mut before, mut after]) = (delta.instance_count, ChangedNodes::default());
+        let [mut before, mut after] = ChangedNodes::default();
         for (name, old) in delta.apply(&mut self.nodes) {
             after.extend(self.nodes.get(&name).map(|new| (name.clone(), new.clone())));
             before.extend(old.map(|old| (name, old)));
         }
-        self.is_outdated =
-            self.nodes.values().map(|it| it.services.len()).sum::<usize>() != expected;
         [before, after]
     }
 
@@ -74,6 +77,10 @@ impl CachedExcerpt {
             changed.into_iter().map(|it| (it.node.name.clone(), it)).collect();
         self.nodes.extend(after.clone());
         [before, after]
+    }
+
+    fn instance_count(&self) -> usize {
+        self.nodes.values().map(|it| it.services.len()).sum()
     }
 
     fn base_revision(&self) -> Revision {
@@ -110,6 +117,8 @@ impl ExcerptStore {
                 revision: Revision(0),
                 is_outdated: false,
                 nodes: BTreeMap::new(),
+                digest: Digest::default(),
+                has_mismatch: false,
                 grants: None,
                 accessed,
                 accessed_at: now,
@@ -118,10 +127,21 @@ impl ExcerptStore {
         cached.revision = excerpt.revision;
         cached.is_outdated = false;
         cached.grants = excerpt.grants;
+        let instance_count = excerpt.delta.as_ref().map(|it| it.instance_count);
         let [before, after] = match excerpt.delta {
             Some(delta) => cached.apply_delta(delta),
             None => cached.replace_nodes(excerpt.nodes, &excerpt.unchanged),
         };
+        let [removed, added] =
+            [&before, &after].map(|nodes| nodes.values().map(|it| it.digest(key)).sum::<Digest>());
+        cached.digest = cached.digest - removed + added;
+        let has_mismatch = match excerpt.digest {
+            Some(expected) => cached.digest != expected,
+            None => instance_count.is_some_and(|expected| cached.instance_count() != expected),
+        };
+        // If the complete data has not matched, another download would not match either.
+        cached.is_outdated |= has_mismatch && base != Revision(0) && !cached.has_mismatch;
+        cached.has_mismatch = has_mismatch;
         Some(self.replace_nodes(key, [&before, &after], excerpt.revision))
     }
 
@@ -141,6 +161,23 @@ impl ExcerptStore {
     /// not comparable, and for data that an older version stored.
     pub(super) fn mark_all_entries_outdated(&mut self) {
         self.entries.values_mut().for_each(CachedExcerpt::mark_outdated);
+    }
+
+    /// Makes the subscription download the selected entries in full. They keep their revisions, so
+    /// that no server with older data can replace them.
+    pub(super) fn download_again(&mut self, is_selected: impl Fn(&ExcerptKey) -> bool) {
+        for (key, cached) in &mut self.entries {
+            cached.is_outdated |= is_selected(key);
+        }
+    }
+
+    pub(super) fn has_mismatch(&self, key: &ExcerptKey) -> bool {
+        self.entries.get(key).is_some_and(|cached| cached.has_mismatch)
+    }
+
+    /// Returns the sum of the entries' digests, unless one is already known to differ.
+    pub(super) fn digest(&self) -> Option<Digest> {
+        self.entries.values().map(|it| (!it.has_mismatch).then_some(it.digest)).sum()
     }
 
     /// Marks an entry that was filled from local data as outdated, if it has the lowest revision. The

@@ -9,6 +9,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::util::lock::lock;
 use lictor_state::acl::CatalogRules;
 use lictor_state::catalog::View;
+use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::state::ServiceEntry;
 use tokio::time::Instant;
 
@@ -35,6 +36,7 @@ struct Selection {
     services: Vec<(Revision, Arc<ServiceEntry>)>,
     cutoff: Option<Cutoff>,
     checksum: u64,
+    digest: Digest,
 }
 
 impl PageBuilder {
@@ -46,9 +48,10 @@ impl PageBuilder {
         is_compact: bool,
         deadline: Option<Instant>,
     ) -> PrefetchPage {
-        let Selection { revision, ref services, ref cutoff, checksum, .. } =
+        let Selection { revision, ref services, ref cutoff, checksum, digest, .. } =
             *self.select(view, request);
-        let mut page = PrefetchPage { revision, checksum, ..PrefetchPage::default() };
+        let digest = Some(digest);
+        let mut page = PrefetchPage { revision, checksum, digest, ..PrefetchPage::default() };
         if cutoff.is_some() && !is_compact {
             return PrefetchPage { is_over_limit: true, ..page };
         }
@@ -124,8 +127,10 @@ impl PageBuilder {
         let services: Vec<_> =
             selected.map(|it| (it.revision.max(restored), Arc::clone(it))).collect();
         let checksum = hash_service_revisions(services.iter().map(|(revision, _)| *revision));
+        let digest = services.iter().map(|(_, service)| service.digest()).sum();
         let rules = rules.clone();
-        let selection = Selection { rules, instances_max, revision, services, cutoff, checksum };
+        let selection =
+            Selection { rules, instances_max, revision, services, cutoff, checksum, digest };
         Arc::clone(lock(&self.last_selection).insert(Arc::new(selection)))
     }
 }

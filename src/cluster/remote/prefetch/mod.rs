@@ -107,6 +107,8 @@ pub(super) struct Prefetcher {
     /// several responses. The more bytes, the longer the delay before the next update. The initial
     /// full transfer is not counted.
     pass_bytes: usize,
+    /// Whether the digests differed at their latest comparison.
+    has_mismatch: bool,
 }
 
 /// How the prefetch store changed, which determines how the cache file is updated.
@@ -116,6 +118,8 @@ pub(super) enum PrefetchChange {
     Page(PrefetchPage),
     /// The store was reset, so the cache file must be rewritten.
     Reset,
+    /// The store was reset because its services differed from the server's.
+    Mismatch,
 }
 
 impl Prefetcher {
@@ -126,6 +130,7 @@ impl Prefetcher {
             scope: None,
             due: Instant::now(),
             pass_bytes: 0,
+            has_mismatch: false,
         }
     }
 
@@ -200,9 +205,9 @@ impl Prefetcher {
         let has_changes = self.store.is_changed_by(&page);
         let is_incremental = self.store.known != Revision(0);
         self.pass_bytes += if is_incremental { page.size_bytes() } else { 0 };
-        if !self.store.apply_page_and_verify_checksum(page.clone()) {
-            tracing::debug!("the prefetched services differ from the catalog; fetching all again");
-            return self.refetch_all_services();
+        if !self.store.apply_page_and_verify_checksum(page.clone()) || self.detect_mismatch(&page) {
+            self.refetch_all_services();
+            return PrefetchChange::Mismatch;
         }
         if PREFETCH_BYTES_MAX < self.store.size_bytes() {
             return self.pause_and_clear_prefetched_data(
@@ -225,15 +230,22 @@ impl Prefetcher {
         if has_changes { PrefetchChange::Page(page) } else { PrefetchChange::None }
     }
 
+    /// Returns whether the digest has begun to differ after `page`. If it still differs after a full
+    /// download, another one would not help.
+    fn detect_mismatch(&mut self, page: &PrefetchPage) -> bool {
+        // If the catalog has changed during a pass, the next pass follows at once and is compared.
+        let is_comparable = page.next.is_none() && page.revision == self.store.known;
+        let Some(expected) = page.digest.filter(|_| is_comparable) else { return false };
+        let had_mismatch = self.has_mismatch;
+        self.has_mismatch = self.store.digest() != expected;
+        self.has_mismatch && !had_mismatch
+    }
+
     /// Fetches all services again, starting with the next request. The stored services are kept
     /// until they are replaced.
-    pub(super) fn refetch_all_services(&mut self) -> PrefetchChange {
-        if self.store.required_server_revision() == Revision(0) {
-            return PrefetchChange::None;
-        }
+    pub(super) fn refetch_all_services(&mut self) {
         self.store.reset_fetch_progress();
         self.pass_bytes = 0;
-        PrefetchChange::Reset
     }
 
     fn state_after_pass(&self) -> PrefetchState {

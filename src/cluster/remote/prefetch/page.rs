@@ -6,6 +6,7 @@ use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_state::acl::CatalogRules;
 use lictor_state::catalog::View;
+use lictor_state::catalog::digest::Digest;
 use serde::{Deserialize, Serialize};
 
 /// A request for the next page of changed services.
@@ -50,6 +51,9 @@ pub(in crate::remote) struct PrefetchPage {
     /// A hash of the revisions of all services that the request's ACL rules can read. The agent
     /// compares it with its own copy, and fetches all services again on a mismatch.
     pub(super) checksum: u64,
+    /// The sum of the digests of those services. Servers up to 0.18.0 omit this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(in crate::remote) digest: Option<Digest>,
 }
 
 /// The changes to one service, either as `packed` and `patch`, or as `changed` and `all`. The latter

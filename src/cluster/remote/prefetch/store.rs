@@ -8,6 +8,7 @@ use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_state::acl::CatalogRules;
 use lictor_state::catalog::Excerpt;
+use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use serde::{Deserialize, Serialize};
 
@@ -69,6 +70,10 @@ impl PrefetchStore {
 
     pub(super) fn size_bytes(&self) -> usize {
         self.services.values().map(PrefetchedService::size_bytes).sum()
+    }
+
+    pub(super) fn digest(&mut self) -> Digest {
+        self.services.values_mut().map(PrefetchedService::digest).sum()
     }
 
     pub(super) fn is_changed_by(&self, page: &PrefetchPage) -> bool {

@@ -6,7 +6,7 @@ use serde_json::json;
 use super::prefetch::scope_with_limit;
 use super::*;
 
-fn cluster_with_instances(count: usize) -> Arc<FakeCluster> {
+pub(super) fn cluster_with_instances(count: usize) -> Arc<FakeCluster> {
     let cluster = FakeCluster::new();
     for number in 0..count {
         cluster.register(&format!("n{number}"), "web", "passing");
@@ -16,7 +16,7 @@ fn cluster_with_instances(count: usize) -> Arc<FakeCluster> {
 
 impl TestClientAgent {
     #[track_caller]
-    fn assert_has_current_web(&self, cluster: &FakeCluster) {
+    pub(super) fn assert_has_current_web(&self, cluster: &FakeCluster) {
         let list =
             |it: &Catalog| it.collect_for_client_cache(&service_key("web"), Revision(0)).nodes;
         assert_eq!(list(&self.cache.reader().load()), list(&cluster.catalog.lock().unwrap()));
@@ -63,6 +63,7 @@ async fn check_random_changes(count: usize) {
             agent.assert_has_current_web(&cluster);
             agent.assert_prefetched_all(&cluster);
         }
+        assert_eq!(agent.cache.mismatch_count(), 0);
         cluster.set_servers_up(false);
         agent.kill().await;
         let agent = cluster.start_agent(file.clone(), Now(0));
@@ -130,8 +131,9 @@ async fn packed_services_span_several_pages() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn wrong_copy_is_replaced_after_a_delta() {
+async fn wrong_copy_is_replaced_after_a_delta_without_a_digest() {
     let cluster = cluster_with_instances(40);
+    *cluster.digest_filter.lock().unwrap() = Some(|_| None);
     let fork = cluster.catalog.lock().unwrap().clone();
     cluster.register("lost", "web", "passing");
     let agent = cluster.start_agent(None, Now(0));

@@ -6,6 +6,8 @@ mod prefetch;
 
 mod large_services;
 
+mod mismatch;
+
 mod upgrade;
 
 mod pinned;
@@ -32,8 +34,11 @@ use lictor_base::model::time::Now;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::command::{CommitRestore, StageRestorePart};
+use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Catalog, Command, CommandLevel, ExcerptKey, Reply, View, backup};
+use lictor_state::catalog::{
+    Catalog, Command, CommandLevel, Excerpt, ExcerptKey, Reply, View, backup,
+};
 use lictor_state::cluster::{
     ProposeError, Proposer as _, RpcCall, RpcError, RpcFuture, RpcMethod, RpcTransport,
 };
@@ -62,9 +67,15 @@ struct FakeCluster {
     is_plain: AtomicBool,
     /// The pause between prefetched pages that busy servers add.
     prefetch_pause: Mutex<Duration>,
+    digest_filter: Mutex<Option<DigestFilter>>,
+    /// Whether the servers reject the digest of each request, although their updates match.
+    rejects_digests: AtomicBool,
     response_bytes: AtomicUsize,
     request_bytes: AtomicUsize,
 }
+
+/// Changes or removes each digest in transit, to simulate servers of another version.
+type DigestFilter = fn(Digest) -> Option<Digest>;
 
 struct FakeServer {
     publisher: ViewPublisher,
@@ -112,6 +123,8 @@ impl FakeCluster {
             ignores_prefetch: AtomicBool::new(false),
             is_plain: AtomicBool::new(false),
             prefetch_pause: Mutex::default(),
+            digest_filter: Mutex::default(),
+            rejects_digests: AtomicBool::new(false),
             response_bytes: AtomicUsize::new(0),
             request_bytes: AtomicUsize::new(0),
         })
@@ -233,6 +246,11 @@ impl RpcTransport for FakeTransport {
         request.delta.take_if(|_| is_older);
         request.prefetch.take_if(|_| self.0.ignores_prefetch.load(Ordering::Relaxed));
         request.is_compact &= !self.0.is_plain.load(Ordering::Relaxed);
+        let filter = self.0.digest_filter.lock().unwrap().unwrap_or(Some);
+        request.digest = request.digest.and_then(filter);
+        if self.0.rejects_digests.load(Ordering::Relaxed) {
+            request.digest = request.digest.map(|it| it + it);
+        }
         let body = encode_message(&request);
         Box::pin(async move {
             let mut is_up = server.is_up.subscribe();
@@ -251,11 +269,22 @@ impl RpcTransport for FakeTransport {
                     response.has_baseline.take_if(|_| is_older);
                     response.is_leader.take_if(|_| self.0.is_plain.load(Ordering::Relaxed));
                     response.prefetch_pause += *self.0.prefetch_pause.lock().unwrap();
+                    filter_digests(&mut response, filter);
                     Ok(encode_message(&response))
                 }
                 () = sleep(call.timeout) => panic!("the server did not respond in time"),
             }
         })
+    }
+}
+
+fn filter_digests(response: &mut message::SubscribeResponse, filter: DigestFilter) {
+    for (_, bytes) in &mut response.changed {
+        let excerpt: Excerpt = decode_message(bytes).unwrap();
+        *bytes = encode_message(&Excerpt { digest: excerpt.digest.and_then(filter), ..excerpt });
+    }
+    if let Some(page) = &mut response.prefetch {
+        page.digest = page.digest.and_then(filter);
     }
 }
 
