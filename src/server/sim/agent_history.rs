@@ -67,6 +67,8 @@ pub(super) struct AgentRead {
     pub(super) newest: Option<u32>,
     /// When the agent's process started. A killed agent loses the last changes to its cache.
     pub(super) process: Duration,
+    /// How often that process has found its cache to differ from a server's data.
+    pub(super) mismatches: u64,
 }
 
 /// A service that has at least one healthy instance throughout the run.
@@ -123,6 +125,10 @@ impl AgentHistory {
         for read in self.reads.iter().filter(absent) {
             violations
                 .push(format!("an agent is missing a service that was always healthy: {read}"));
+        }
+        // The download after a mismatch would hide the bug that has caused it.
+        if let Some(read) = self.reads.iter().find(|read| read.mismatches != 0) {
+            violations.push(format!("a cache has had a digest mismatch before this read: {read}"));
         }
         let mut latest = BTreeMap::new();
         for read in self.reads.iter().filter(|read| read.service == STEADY_SERVICE) {

@@ -90,6 +90,10 @@ impl Simulation {
                 }
                 sleep(POLL_INTERVAL).await;
             }
+            // Only a rollback of all servers justifies a mismatch, and no script has one.
+            if self.agents.agent(number).is_some_and(|it| it.cache.mismatch_count() != 0) {
+                return Err(format!("the cache of a{number} has had a digest mismatch"));
+            }
         }
         Ok(())
     }

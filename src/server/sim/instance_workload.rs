@@ -229,6 +229,7 @@ impl InstanceWorkload {
                     revision,
                     newest,
                     process,
+                    mismatches: agent.cache.mismatch_count(),
                 };
                 lock(&self.history).reads.push(read);
             }

@@ -20,6 +20,8 @@ mod outage;
 
 mod outdated;
 
+mod rollback;
+
 mod addresses;
 
 mod large_services;
@@ -325,6 +327,7 @@ fn oracle_detects_a_missing_healthy_service() {
     let check = |service, healthy, revision, count| {
         let (started, ended, revision) = (timestamp, timestamp, Revision(revision));
         let reads = vec![AgentRead {
+            mismatches: 0,
             agent: 1,
             service,
             started,
@@ -347,6 +350,7 @@ fn oracle_detects_a_missing_healthy_service() {
 fn oracle_detects_an_answer_that_goes_back() {
     let now = HistoryTimestamp { sequence: 1, time: Duration::ZERO };
     let read = |(process, newest)| AgentRead {
+        mismatches: 0,
         agent: 1,
         service: STEADY_SERVICE,
         started: now,
