@@ -26,8 +26,9 @@ pub(super) fn generate_unrepaired_script(seed: u64, number: u64) -> SimScript {
         ..SimScript::default()
     };
     let mut builder = LastingBuilder { script, rng, at: Duration::ZERO };
-    FAULTS[usize::try_from(number).unwrap() % FAULTS.len()](&mut builder);
-    if builder.rng.u8(..3) == 0 {
+    let first = usize::try_from(number).unwrap() % (FAULTS.len() + ROLLBACKS.len());
+    FAULTS.iter().chain(ROLLBACKS).nth(first).unwrap()(&mut builder);
+    if !builder.script.has_rollback() && builder.rng.u8(..3) == 0 {
         builder.rng.choice(FAULTS).unwrap()(&mut builder);
     }
     builder.change_instances();
@@ -50,7 +51,13 @@ const FAULTS: &[fn(&mut LastingBuilder)] = &[
     |builder| builder.add_server_action(NodeAction::FailDisk),
     |builder| builder.add_server_action(NodeAction::HangDisk(Duration::from_secs(100))),
     LastingBuilder::restore_snapshot,
+    LastingBuilder::rename_server,
+    LastingBuilder::prune_agent,
 ];
+
+/// A rollback breaks Raft's assumptions, so no other fault accompanies it.
+const ROLLBACKS: &[fn(&mut LastingBuilder)] =
+    &[LastingBuilder::roll_back_follower, LastingBuilder::roll_back_all_servers];
 
 impl LastingBuilder {
     fn revoke_token(&mut self) {
@@ -73,7 +80,7 @@ impl LastingBuilder {
     }
 
     fn restart_server(&mut self) {
-        let server = NodeSelector::Server(self.rng.u8(1..=self.script.servers));
+        let server = self.random_server();
         self.add_action(NodeAction::Kill, server);
         self.change_instances();
         let start = self.rng.choice([NodeAction::Start, NodeAction::Move]).unwrap();
@@ -84,6 +91,51 @@ impl LastingBuilder {
         self.add(ScriptAction::SaveSnapshot);
         self.change_instances();
         self.add(ScriptAction::RestoreSnapshot);
+    }
+
+    fn rename_server(&mut self) {
+        let server = self.random_server();
+        self.restart(server, NodeAction::Rename);
+        self.at += Duration::from_secs(5);
+        self.add_action(NodeAction::ForceLeave, server);
+    }
+
+    fn prune_agent(&mut self) {
+        let agent = self.random_agent();
+        self.add_action(NodeAction::Kill, agent);
+        self.at += Duration::from_secs(5);
+        self.add_server_action(NodeAction::TransferLeadership);
+        self.add_action(NodeAction::Prune, agent);
+    }
+
+    fn roll_back_follower(&mut self) {
+        self.script.servers = 3;
+        let server = self.random_server();
+        // A server that has been stopped for seconds does not lead when it returns.
+        self.add_action(NodeAction::Kill, server);
+        self.at += Duration::from_secs(3);
+        self.restart(server, NodeAction::CopyDisk);
+        self.change_instances();
+        self.at += Duration::from_secs(3);
+        self.restart(server, NodeAction::RollBackDisk);
+    }
+
+    /// One client agent is off, so that it never sees the servers' lower revisions.
+    fn roll_back_all_servers(&mut self) {
+        let agent = self.random_agent();
+        self.restart(NodeSelector::All, NodeAction::CopyDisk);
+        self.at += Duration::from_secs(5);
+        self.change_instances();
+        self.add_action(NodeAction::Stop, agent);
+        self.restart(NodeSelector::All, NodeAction::RollBackDisk);
+        (0..3).for_each(|_| self.change_instances());
+        self.add_action(NodeAction::Start, agent);
+    }
+
+    fn restart(&mut self, host: NodeSelector, while_stopped: NodeAction) {
+        for action in [NodeAction::Kill, while_stopped, NodeAction::Start] {
+            self.add_action(action, host);
+        }
     }
 
     fn change_instances(&mut self) {
