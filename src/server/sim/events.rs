@@ -201,7 +201,8 @@ impl EventBuilder<'_> {
         self.add_sequence(agent, &[(NodeAction::Kill, 5)]);
         self.add(ScriptAction::RotateKey, 0);
         self.at += Duration::from_secs(3);
-        self.add_sequence(agent, &[(NodeAction::Start, 5)]);
+        // A node that was still stopping at the first recovery has missed the rotation too.
+        self.recover();
         self.add(ScriptAction::NodeAction(NodeAction::Rekey, self.nodes_and_added_servers()), 0);
     }
 
