@@ -360,6 +360,21 @@ fn keyring_commands_name_a_failed_agent_on_standard_error() {
 }
 
 #[test]
+fn agent_logs_the_remedy_for_another_gossip_key() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let start = |dir: &tempfile::TempDir, key| {
+        TestAgent::server(dir.path()).args(["-datacenter", "keys", "-encrypt", key]).start()
+    };
+    let outdated = start(&dirs[0], "MDEyMzQ1Njc4OWFiY2RlZg==");
+    let current = start(&dirs[1], "ZmVkY2JhOTg3NjU0MzIxMA==");
+    let members: Value =
+        serde_json::from_str(&outdated.http_ok("GET", "/v1/agent/members", "")).unwrap();
+    let join = format!("/v1/agent/join/127.0.0.1:{}", members[0]["Port"]);
+    http_exchange(current.http, "PUT", &join, b"");
+    outdated.wait_for_line("delete `serf/*.keyring`");
+}
+
+#[test]
 fn leader_limits_the_writes_that_a_follower_forwards() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let limits = r#"limits { request_limits { mode = "enforcing" write_rate = 0 } }"#;

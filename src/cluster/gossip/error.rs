@@ -34,3 +34,8 @@ pub enum GossipError {
     #[error("the agent `{name}` at {address} has the same name or node id as this agent")]
     IdentityConflict { name: NodeName, address: SocketAddr },
 }
+
+/// The keyring files override `encrypt`, so changing that setting alone has no effect.
+pub const MISSED_ROTATION_REMEDY: &str = "if an agent has missed a key rotation, delete \
+    `serf/*.keyring` in its data directory, and restart it with `encrypt` set to the key that \
+    `lictor keyring -list-primary` prints on a working agent";

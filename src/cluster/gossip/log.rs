@@ -7,7 +7,9 @@ use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::repeats::RepeatSuppressor;
 
+use crate::gossip::MISSED_ROTATION_REMEDY;
 use crate::gossip::membership::{Claimant, ConflictKind, IdentityConflict};
+use crate::gossip::wire::WireFormatError;
 
 /// Logs pool events, suppressing repeats.
 #[derive(Default)]
@@ -31,7 +33,9 @@ impl GossipLogger {
         now: Now,
     ) {
         if self.should_log(&GossipLogSubject::RejectedMessage(source), now) {
-            tracing::warn!(%source, %reason, "rejected a gossip message");
+            let is_wrong_key = reason.to_string().contains(&WireFormatError::WrongKey.to_string());
+            let hint = is_wrong_key.then_some(MISSED_ROTATION_REMEDY);
+            tracing::warn!(%source, %reason, hint, "rejected a gossip message");
         }
     }
 

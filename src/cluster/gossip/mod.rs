@@ -49,7 +49,7 @@ mod member_file;
 
 mod clock;
 
-pub use self::error::GossipError;
+pub use self::error::{GossipError, MISSED_ROTATION_REMEDY};
 pub use self::fallback::BlockedUdp;
 pub use self::keyring::Keyring;
 pub use self::member_file::MemberFile;

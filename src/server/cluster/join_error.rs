@@ -1,7 +1,7 @@
 //! Classifies and combines the errors of attempts to join a gossip pool.
 
 use lictor_base::model::marker::{GOSSIP_KEY_SETTING, OTHER_DATACENTER};
-use lictor_cluster::gossip::GossipError;
+use lictor_cluster::gossip::{GossipError, MISSED_ROTATION_REMEDY};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -54,8 +54,3 @@ impl From<&GossipError> for JoinError {
         Self { cause, message: error.to_string() }
     }
 }
-
-/// The keyring files override `encrypt`, so changing that setting alone has no effect.
-pub(crate) const MISSED_ROTATION_REMEDY: &str = "if an agent has missed a key rotation, delete \
-    `serf/*.keyring` in its data directory, and restart it with `encrypt` set to the key that \
-    `lictor keyring -list-primary` prints on a working agent";

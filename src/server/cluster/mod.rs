@@ -24,7 +24,7 @@ pub(crate) mod unavailability;
 pub(crate) mod contacts;
 
 mod join;
-pub(crate) mod join_error;
+mod join_error;
 
 mod seeds;
 

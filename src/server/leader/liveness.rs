@@ -17,7 +17,7 @@ use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::util::list::abbreviate_list;
-use lictor_cluster::gossip::{GossipError, pause_after_pass};
+use lictor_cluster::gossip::{GossipError, MISSED_ROTATION_REMEDY, pause_after_pass};
 use lictor_cluster::leader::{
     LivenessJudge, LivenessPlan, LivenessTimeouts, NodeLiveness, NodeSources, Verdicts,
 };
@@ -29,7 +29,6 @@ use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::contacts::{AgentContacts, ContactAges};
-use crate::cluster::join_error::MISSED_ROTATION_REMEDY;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::{ClusterContext, RpcEndpoint};
 use crate::diagnostics::reachability::describe_unreachable_members;
