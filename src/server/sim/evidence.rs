@@ -11,6 +11,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use fastrand::Rng;
+use lictor_base::model::address::Address;
 use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::report::severity::{Problem, ProblemKind};
@@ -219,7 +220,7 @@ async fn find_wrong_answer(hosts: &Hosts, server: &AgentHandle) -> Option<String
             .values()
             .filter(|it| it.definition.service_id.as_ref() == Some(&own.definition.id));
         if checks.all(|it| it.status == HealthStatus::Passing) {
-            let ip = own.definition.address.as_ref().and_then(|it| it.ip());
+            let ip = own.definition.address.as_ref().and_then(Address::ip);
             healthy.extend(ip);
             // An instance that was failing when its token was revoked cannot return.
             let refusals =

@@ -37,6 +37,8 @@ mod hosts;
 
 mod script;
 
+mod syntax;
+
 mod simulation;
 
 mod convergence;

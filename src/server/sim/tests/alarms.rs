@@ -292,7 +292,7 @@ impl TestCluster {
                 }
             }
             "fills" | "frees" => {
-                self.servers.disk(number).unwrap().set_nearly_full(verb == "fills")
+                self.servers.disk(number).unwrap().set_nearly_full(verb == "fills");
             }
             "loses-gossip" => self
                 .servers
