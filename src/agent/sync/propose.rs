@@ -8,7 +8,7 @@ use lictor_base::model::name::ServiceId;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
 use lictor_base::util::lock::lock;
-use lictor_state::catalog::command::{Deregistration, FailoverAction, Registration};
+use lictor_state::catalog::command::{Deregistration, FailoverAction};
 use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::ProposeError;
 
@@ -113,13 +113,11 @@ impl CatalogSyncer {
         commands: &mut Vec<Command>,
     ) {
         let refused = lock(&self.refused_items);
-        for Withdrawal { check, .. } in
-            withdrawals.into_iter().filter(|it| refused.contains(&it.cause))
-        {
-            commands.retain(|it| !removes(it, &check.id));
-            let (node, checks) = (self.options.node.clone(), vec![check]);
-            let registration = Registration { node, node_info: None, service: None, checks };
-            commands.push(Command::Register(Box::new(registration)));
+        for Withdrawal { cause, command, id } in withdrawals {
+            if refused.contains(&cause) {
+                commands.retain(|it| !removes(it, &id));
+                commands.push(command);
+            }
         }
     }
 

@@ -3,26 +3,32 @@
 //!
 //! The agent registers a copy of that result with [`WITHDRAWAL_PREFIX`] as its ID, for which its
 //! rights over its own node suffice. The copy counts as a failure, so it also causes a failover. A
-//! maintenance check has the same case-folded ID and takes precedence.
+//! maintenance check has the same case-folded ID and takes precedence. A primary that fails during
+//! maintenance must be held all the same, so the agent deregisters it instead.
 
 use std::collections::BTreeMap;
 
+use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus::Critical;
 use lictor_base::model::marker::WITHDRAWAL_PREFIX;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_state::catalog::Command;
-use lictor_state::catalog::command::CheckRegistration;
+use lictor_state::catalog::command::{
+    CheckRegistration, Deregistration, DeregistrationTarget, Registration,
+};
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::LocalView;
 use crate::sync::log::SyncedItem;
 use crate::sync::{CheckComparison, SyncPlan, SyncScope, compare_check};
 
-/// The check to register if the servers refuse `cause`.
+/// The command to propose if the servers refuse `cause`.
 pub(super) struct Withdrawal {
     pub(super) cause: SyncedItem,
-    pub(super) check: CheckRegistration,
+    pub(super) command: Command,
+    /// The ID of the withdrawal and of the instance's maintenance check.
+    pub(super) id: CheckId,
 }
 
 /// Returns a withdrawal for each instance whose failure `plan` is about to write.
@@ -46,17 +52,30 @@ pub(super) fn plan_withdrawals(
             }
         }
     }
-    let needed = withdrawals.into_values().filter(|(_, check)| {
-        !local.checks.contains_key(&check.id)
-            && entry.checks.get(&check.id).is_none_or(|stored| {
-                if is_withdrawal(stored) {
-                    matches!(compare_check(stored, check, scope), CheckComparison::Different)
-                } else {
-                    plan.final_commands.iter().any(|it| removes(it, &check.id))
-                }
-            })
+    let needed = withdrawals.into_iter().filter_map(|(service, (cause, check))| {
+        let (node, id) = (entry.node.name.clone(), check.id.clone());
+        let stored = entry.checks.get(&id);
+        let is_taken = local.checks.contains_key(&id)
+            || stored.is_some_and(|it| {
+                !is_withdrawal(it) && !plan.final_commands.iter().any(|it| removes(it, &id))
+            });
+        let command = if is_taken {
+            let is_primary = !entry.services.get(service)?.failback.0;
+            let has_failed = check.grace.is_none() && !check.mirrors_maintenance;
+            let target = DeregistrationTarget::Service(service.clone());
+            (is_primary && has_failed && stored?.cause() == CheckCause::Maintenance)
+                .then_some(Command::Deregister(Deregistration { node, target }))?
+        } else {
+            let is_new = stored.is_none_or(|stored| {
+                matches!(compare_check(stored, &check, scope), CheckComparison::Different)
+            });
+            let registration =
+                Registration { node, node_info: None, service: None, checks: vec![check] };
+            is_new.then(|| Command::Register(Box::new(registration)))?
+        };
+        Some(Withdrawal { cause, command, id })
     });
-    needed.map(|(cause, check)| Withdrawal { cause, check }).collect()
+    needed.collect()
 }
 
 pub(super) fn removes(command: &Command, id: &CheckId) -> bool {
@@ -88,7 +107,7 @@ fn copy_failure(service: &ServiceId, failed: &CheckRegistration) -> Option<Check
     Some(CheckRegistration {
         id: CheckId::new(&format!("{WITHDRAWAL_PREFIX}{service}")).ok()?,
         name: "Withdrawn by the agent".to_owned(),
-        notes: format!("The servers refused the result of check `{}`.", failed.id),
+        output: format!("withdrawn, because the servers refuse `{}`: {}", failed.id, failed.output),
         settings: None,
         ..failed.clone()
     })

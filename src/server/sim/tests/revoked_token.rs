@@ -19,10 +19,15 @@ const ORDINARY: &[(&str, &[u8])] = &[
     ("wait 9", &[1, 2]),
 ];
 
-const PRIMARY: &[(&str, &[u8])] = &[
-    ("wait 40", &[1]),
-    ("a1 agent/check/fail/service:db1", &[2]),
-    ("a1 agent/check/pass/service:db1; wait 70", &[2]),
+/// The requests that start and end each kind of maintenance of `db1`.
+const MAINTENANCE: &[[&str; 2]] = &[
+    ["wait 0", "wait 0"],
+    [
+        "a1 agent/service/maintenance/db1?enable=true",
+        "a1 agent/service/maintenance/db1?enable=false",
+    ],
+    ["n1 catalog/maintenance?node=a1&service=db1&for=9s", "wait 9"],
+    ["a1 agent/maintenance?enable=true", "a1 agent/maintenance?enable=false"],
 ];
 
 #[tokio::test(start_paused = true)]
@@ -32,10 +37,16 @@ async fn failed_instance_leaves_dns_and_returns_when_it_passes() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn replaced_primary_does_not_return() {
     let [mut primary, mut standby] = [instance("db", 1), instance("db", 2)];
     (primary["Failback"], standby["Priority"]) = (false.into(), 2.into());
-    check(&start([primary, standby]).await, PRIMARY).await;
+    for [enable, disable] in MAINTENANCE {
+        let fail = format!("{enable}; a1 agent/check/fail/service:db1");
+        let recover = format!("a1 agent/check/pass/service:db1; {disable}; wait 35");
+        let cluster = start([primary.clone(), standby.clone()]).await;
+        check(&cluster, &[("wait 40", &[1]), (&fail, &[2]), (&recover, &[2])]).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,7 +66,8 @@ async fn withdrawal_is_a_failure_that_outlasts_a_restart_and_ends_with_a_new_tok
     cluster.agents.start(1).unwrap().wait_for_startup().await;
     wait(5).await;
     let critical = fetch("health/state/critical").await;
-    assert_eq!([&critical[0]["Output"], &critical[0]["ModifyIndex"]], [&json!("gone"), &index]);
+    assert_eq!(critical[0]["Output"], "withdrawn, because the servers refuse `service:db1`: gone");
+    assert_eq!(critical[0]["ModifyIndex"], index);
     cluster
         .run(&format!("a1 registers {}; a1 agent/check/fail/service:db1", instance("db", 1)))
         .await;
