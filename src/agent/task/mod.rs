@@ -9,6 +9,8 @@ mod containers;
 
 mod late_checks;
 
+mod stall;
+
 mod starts;
 
 mod results;
@@ -54,6 +56,7 @@ use crate::sync::task::Generation;
 use crate::task::late_checks::LateCheckReporter;
 use crate::task::recovery::catch_probe_panic;
 use crate::task::results::PublishTo;
+use crate::task::stall::StallReporter;
 use crate::tracker::CheckTracker;
 use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions, LocalView};
 
@@ -235,6 +238,8 @@ impl AgentTask {
         let (sender, mut finished) = mpsc::channel(PROBES_RUNNING_MAX);
         let mut batch = Vec::new();
         let mut is_open = true;
+        let (problems, local) = (self.options.problems.clone(), Arc::clone(&self.published));
+        let stalls = StallReporter { problems, local };
         loop {
             self.spawn_due_check_runs(&sender, stop);
             self.late_checks.scan_if_due(
@@ -250,11 +255,12 @@ impl AgentTask {
                 // because due timers are also handled after every other branch.
                 () = stop.cancelled() => break,
                 _ = finished.recv_many(&mut batch, PROBES_RUNNING_MAX) => self.handle_probe_results(&mut batch),
-                () = self.containers.changed() => self.refresh_containers().await,
+                () = self.containers.changed() => stalls.watch(self.refresh_containers()).await,
                 () = self.own_node.changed() => self.handle_own_node_change(),
                 request = requests.recv(), if is_open => match request {
                     Some(ActionRequest { action, acl, author, done }) => {
-                        let result = self.handle_action_catching_panic(action, &acl, author).await;
+                        let handling = self.handle_action_catching_panic(action, &acl, author);
+                        let result = stalls.watch(handling).await;
                         // The receiver has been dropped if the caller stopped waiting.
                         let _ = done.send(result);
                     }
@@ -264,7 +270,7 @@ impl AgentTask {
                 () = wait_for_aliased_node_change(&mut self.aliased_nodes.1) => self.handle_alias_input_change(),
                 () = self.clock.sleep_until_deadline(next) => {}
             }
-            self.run_due_timers().await;
+            stalls.watch(self.run_due_timers()).await;
             if let Some(due) = next_run {
                 self.late_checks.warn_if_stalled(due, self.clock.now());
             }
