@@ -169,6 +169,8 @@ impl ClusterSummary {
                 |it: &&mut Problem| it.node == name && SERVER_SUBJECTS.contains(&&*it.subject);
             if finding.severity == ProblemSeverity::Critical {
                 problems.retain(|it| it.subject != AgentProblem::UNSYNCED_CHANGES);
+                // Writes have stopped, so it is wrong to say that the next failure would stop them.
+                self.facts.voters = 0;
                 if let Some(own) = problems.iter_mut().find(is_own) {
                     own.kind = ProblemKind::Critical;
                 } else if acl.can_read_operator() {

@@ -86,16 +86,18 @@ fn annotate_lost_addresses(reports: &[AgentReport], explanation: &mut DnsExplana
 }
 
 /// Points out the instances that their Kubernetes cluster does not confirm, or whose latest change
-/// the catalog lacks. A client agent knows that only of its own instances.
+/// the catalog lacks. Only servers know them; a client agent answers from its own newer state.
 fn annotate_unconfirmed(api: &Api, reports: &[AgentReport], explanation: &mut DnsExplanation) {
     let (backend, view) = (&api.services.backend, api.services.reader.load());
     let settings = backend.dns_settings();
+    let is_client = api.services.relay.is_some();
     let finder = CaveatFinder::new(&view, &settings, reports, &**backend);
     for instance in explanation.names.iter_mut().flat_map(|name| &mut name.instances) {
         if let (Ok(node), Ok(id)) =
             (NodeName::new(&instance.node), ServiceId::new(&instance.service_id))
             && let Some(service) = view.node(node.folded()).and_then(|it| it.services.get(&id))
-            && !(finder.is_confirmed(&node, &service.name) && finder.is_synced(&node, &id))
+            && !(finder.is_confirmed(&node, &service.name)
+                && (is_client || finder.is_synced(&node, &id)))
         {
             instance.reason.insert_str(0, "unconfirmed: by its stored status, ");
         }

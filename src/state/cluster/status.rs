@@ -194,11 +194,13 @@ impl ClusterStatus {
     }
 
     /// Returns the leader's [findings](Self::findings). A follower's would be wrong if only its own
-    /// connection to another follower is broken.
+    /// connection to another follower is broken, so they only replace those of an older version.
     pub fn findings_of_leader(&self) -> impl Iterator<Item = (&RaftPeer, &AgentProblem)> {
         let reported = self.reports.iter().find(|it| Some(it.id) == self.leader);
-        let findings =
-            if self.is_leader { Some(&self.findings) } else { reported.map(|it| &it.findings) };
+        let findings = match reported {
+            Some(report) if report.applied.is_some() => Some(&report.findings),
+            _ => (self.is_leader || reported.is_some()).then_some(&self.findings),
+        };
         self.peers.iter().filter_map(move |peer| Some((peer, findings?.get(&peer.id)?)))
     }
 

@@ -117,6 +117,11 @@ impl VoterProgress {
         self.position = progress.unwrap_or(self.position);
         let is_behind = |applied| applied < cluster.commit_index;
         let is_known = |id: &u64| known.get(id).is_some_and(|it| it.subject != UNCONNECTED_SUBJECT);
+        // Both ends see a broken link, and the one with the lower ID reports it.
+        let is_reported_by = |other: u64, id: u64| {
+            let mut reports = cluster.reports.iter();
+            other < id && reports.any(|it| it.id == other && it.findings.contains_key(&id))
+        };
         let current = match report {
             Some(report) if report.is_disk_full => Some(Symptom::DiskFull),
             Some(report) if !report.is_sound => Some(Symptom::Unsound),
@@ -129,6 +134,7 @@ impl VoterProgress {
             // All servers see the other symptoms alike.
             Some(report) => (report.findings.keys())
                 .find(|id| cluster.is_leader && **id != report.id && !is_known(id))
+                .filter(|id| !is_reported_by(**id, report.id))
                 .map(|id| Symptom::Unconnected(*id)),
         };
         let continued = self.symptom.filter(|(before, _)| Some(*before) == current);
@@ -354,6 +360,13 @@ mod tests {
         check(behind(|it, second| it.applied = Some(second / 20)), &[]);
         // An older version does not report its progress.
         check(behind(|it, _| it.applied = None), &[]);
+    }
+
+    #[test]
+    fn follower_that_cannot_reach_a_voter_is_reported() {
+        let finding = AgentProblem::default();
+        let cause = "this server cannot reach n1, so the next election may fail";
+        check(|it, _| it.follower().findings = [(1, finding.clone())].into(), &[(10, cause)]);
     }
 
     #[test]
