@@ -1,12 +1,8 @@
 //! Tests that a client agent agrees with servers whose data has gone back.
 
-use std::path::Path;
-
-use fs_err as fs;
 use serde_json::json;
 
 use crate::sim::process::AgentHandle;
-use crate::sim::servers::create_temp_dir;
 use crate::sim::site::{OPERATOR_TOKEN, Protection};
 use crate::sim::tests::outage::{TestCluster, resolve, wait};
 use crate::sim::tests::response_cache::{get, send};
@@ -14,14 +10,12 @@ use crate::sim::tests::response_cache::{get, send};
 #[tokio::test(start_paused = true)]
 async fn agent_that_has_missed_a_rollback_follows_the_server() {
     let cluster = TestCluster::start(1, Protection::None).await;
-    let backup = create_temp_dir();
-    let data_dir = cluster.servers.disk(1).unwrap().data_dir().to_owned();
     for (node, last_octet) in [("first", 1), ("second", 2)] {
         place(&cluster.server(), node, last_octet, &["db", "unused"]).await;
     }
     assert_eq!(resolve(&cluster.agent(1), "db").await, [1, 2]);
     cluster.servers.kill(1);
-    copy_dir(&data_dir, backup.path());
+    cluster.servers.copy_disk(1);
     cluster.servers.start(1).await;
     place(&cluster.server(), "first", 11, &[]).await;
     wait(5).await;
@@ -29,8 +23,7 @@ async fn agent_that_has_missed_a_rollback_follows_the_server() {
 
     cluster.agents.numbers().for_each(|number| cluster.agents.kill(number));
     cluster.servers.kill(1);
-    fs::remove_dir_all(&data_dir).unwrap();
-    copy_dir(backup.path(), &data_dir);
+    cluster.servers.roll_back_disk(1);
     cluster.servers.start(1).await;
     for number in 0..30 {
         send(&cluster.server(), "PUT kv/work", json!(number)).await;
@@ -83,17 +76,5 @@ async fn place(server: &AgentHandle, node: &str, last_octet: u8, services: &[&st
     for service in services {
         body["Service"] = json!({"Service": service});
         send(server, "PUT catalog/register", body.clone()).await;
-    }
-}
-
-fn copy_dir(source: &Path, target: &Path) {
-    fs::create_dir_all(target).unwrap();
-    for entry in fs::read_dir(source).unwrap().map(Result::unwrap) {
-        let target = target.join(entry.file_name());
-        if entry.file_type().unwrap().is_dir() {
-            copy_dir(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), target).unwrap();
-        }
     }
 }
