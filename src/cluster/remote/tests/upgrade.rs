@@ -10,7 +10,8 @@ use crate::remote::file::{CacheFile, CacheLogEntry, CacheSnapshot, CacheWrite};
 /// Returns a cluster with one instance of `db`. The revisions do not depend on `priority`.
 fn cluster_with_priority(priority: u16) -> Arc<FakeCluster> {
     let cluster = FakeCluster::new();
-    // The priority stands for any field that an older version drops, but a digest covers only some.
+    // The priority represents any field that an older version drops. Digests do not cover all such
+    // fields, so this test disables them.
     *cluster.digest_filter.lock().unwrap() = Some(|_| None);
     cluster.apply(serde_json::json!({
         "op": "register", "node": "n1", "machine": {"address": "10.0.0.9"},
