@@ -215,8 +215,9 @@ impl<'a> DifferenceFinder<'a> {
 fn has_same_records(one: &Service, other: &Service) -> bool {
     (&one.name, &one.tags, &one.address, &one.tagged_addresses)
         == (&other.name, &other.tags, &other.address, &other.tagged_addresses)
-        && (one.port, &one.ports, &one.weights, one.priority)
-            == (other.port, &other.ports, &other.weights, other.priority)
+        && (one.port, &one.ports) == (other.port, &other.ports)
+        && (&one.weights, one.priority, &one.locality)
+            == (&other.weights, other.priority, &other.locality)
 }
 
 const LAG_MAX: Duration = Duration::from_secs(30);
