@@ -239,6 +239,9 @@ impl PoolDriver {
         }
         let datagram = match self.keyring.decrypt_datagram(datagram) {
             Ok(datagram) => datagram,
+            Err(WireFormatError::WrongKey) => {
+                return self.log.log_wrong_key(source.ip(), self.clock.now());
+            }
             Err(error) => {
                 return self.log.log_rejected_message(source.ip(), &error, self.clock.now());
             }
@@ -427,6 +430,7 @@ impl PoolDriver {
                 self.log.log_rejected_message(source, &reason, now);
             }
             PoolRequest::ReportForeignAgent(source) => {
+                self.log.log_wrong_key(source, now);
                 self.foreign_agent.send_replace(Some(source.to_canonical()));
             }
             // `PoolDriver::run` handles a leave request itself, so it never arrives here.

@@ -90,11 +90,12 @@ async fn handle_stream(
             shutdown_and_discard_input(stream, LINGER_TIME, &stop).await;
         }
         Ok(Err(error)) => {
-            let (source, reason) = (source.ip(), error.to_string());
-            let _ = requests.send(PoolRequest::LogRejected { source, reason }).await;
-            if matches!(error, FrameError::Version(WireFormatError::WrongKey)) {
-                let _ = requests.send(PoolRequest::ReportForeignAgent(source)).await;
-            }
+            let request = if matches!(error, FrameError::Version(WireFormatError::WrongKey)) {
+                PoolRequest::ReportForeignAgent(source.ip())
+            } else {
+                PoolRequest::LogRejected { source: source.ip(), reason: error.to_string() }
+            };
+            let _ = requests.send(request).await;
             // Only one side uses encryption, or the keys differ. Reply with an empty frame, from
             // whose first byte the peer can detect the mismatch.
             let first = match error {

@@ -33,8 +33,14 @@ impl GossipLogger {
         now: Now,
     ) {
         if self.should_log(&GossipLogSubject::RejectedMessage(source), now) {
-            let is_wrong_key = reason.to_string().contains(&WireFormatError::WrongKey.to_string());
-            let hint = is_wrong_key.then_some(MISSED_ROTATION_REMEDY);
+            tracing::warn!(%source, %reason, "rejected a gossip message");
+        }
+    }
+
+    pub(in crate::gossip) fn log_wrong_key(&mut self, source: IpAddr, now: Now) {
+        if self.should_log(&GossipLogSubject::RejectedMessage(source), now) {
+            let reason = WireFormatError::WrongKey;
+            let hint = MISSED_ROTATION_REMEDY;
             tracing::warn!(%source, %reason, hint, "rejected a gossip message");
         }
     }
