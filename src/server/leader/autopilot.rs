@@ -51,9 +51,8 @@ impl AutopilotRunner {
     /// leader rejects all writes.
     async fn step_down_if_disk_full(&self, term: &LeaderTerm) {
         let cluster = term.raft.cluster_status();
-        let is_voter = |id| cluster.peers.iter().any(|peer| peer.id == id && peer.is_voter);
-        let able = cluster.reports.iter().filter(|it| it.is_sound && !it.is_disk_full);
-        let successor = able.filter(|it| is_voter(it.id)).max_by_key(|it| it.last_log);
+        let able = cluster.sound_voters().filter(|it| !it.is_disk_full);
+        let successor = able.max_by_key(|it| it.last_log);
         let is_due = lock(&self.last_step_down).is_none_or(|at| STEP_DOWN_INTERVAL <= at.elapsed());
         if successor.is_none() || !is_due || term.raft.has_free_space() {
             return;

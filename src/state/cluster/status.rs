@@ -193,6 +193,12 @@ impl ClusterStatus {
         }
     }
 
+    /// Returns the status reports of the other voters whose disk and Raft node are working.
+    pub fn sound_voters(&self) -> impl Iterator<Item = &PeerReport> {
+        let is_voter = |id| self.peers.iter().any(|peer| peer.id == id && peer.is_voter);
+        self.reports.iter().filter(move |report| report.is_sound && is_voter(report.id))
+    }
+
     /// Returns the leader's [findings](Self::findings). A follower's would be wrong if only its own
     /// connection to another follower is broken, so they only replace those of an older version.
     pub fn findings_of_leader(&self) -> impl Iterator<Item = (&RaftPeer, &AgentProblem)> {

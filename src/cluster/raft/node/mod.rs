@@ -342,10 +342,10 @@ impl RaftNode {
     }
 
     /// Builds the status report that this server sends to peers that poll it.
-    fn local_status_report(&self) -> PeerReport {
+    fn local_status_report(&self, cluster: &ClusterStatus) -> PeerReport {
         let multiplier =
             self.inner.monitor.timeouts_for_local_latency(&self.consensus()).multiplier();
-        let report = self.collect_cluster_status().build_own_status_report(self.inner.id);
+        let report = cluster.build_own_status_report(self.inner.id);
         let is_sound = report.is_sound && !self.inner.health.is_failed_or_stalled();
         let peer_levels = self.inner.monitor.peer_levels();
         let lineage = self.build_lineage_report();
@@ -354,7 +354,8 @@ impl RaftNode {
     }
 
     fn sample_progress(&self) {
-        let (cluster, own) = (&self.collect_cluster_status(), &self.local_status_report());
+        let cluster = &self.collect_cluster_status();
+        let own = &self.local_status_report(cluster);
         let (writes, at, now) = (self.inner.writes.read(), Instant::now(), (self.inner.clock)());
         lock(&self.inner.progress).observe(&ProgressSample { cluster, own, writes, at, now });
     }

@@ -4,7 +4,7 @@
 //! Every server does so, so that an election restarts no timer, but only the leader's findings are
 //! shown. They do not affect autopilot.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ pub(super) struct ProgressTracker {
     /// The first and the last sample at which writes waited or failed, since the last commit.
     stall: Option<(Instant, Instant)>,
     problems: BTreeMap<u64, AgentProblem>,
+    /// The voters whose problem explains why another voter cannot reach them.
+    faulty: BTreeSet<u64>,
 }
 
 /// What a server knows at one instant.
@@ -66,13 +68,17 @@ impl ProgressTracker {
         let is_stalled = self.observe_own_writes(sample);
         let (mut voters, problems) =
             (std::mem::take(&mut self.voters), std::mem::take(&mut self.problems));
+        let faulty = std::mem::take(&mut self.faulty);
         for peer in cluster.peers.iter().filter(|it| it.is_voter) {
             let report = cluster.reports.iter().chain([own]).find(|it| it.id == peer.id);
             let mut voter = voters.remove(&peer.id).unwrap_or_default();
-            let lasting = voter.observe(report, cluster, &problems, at);
+            let lasting = voter.observe(report, cluster, &faulty, at);
             self.voters.insert(peer.id, voter);
             let stall = (is_stalled && peer.id == own.id).then_some(Symptom::Stalled);
             let Some(symptom) = lasting.or(stall) else { continue };
+            if !matches!(symptom, Symptom::Unconnected(_)) {
+                self.faulty.insert(peer.id);
+            }
             let before = problems.get(&peer.id);
             let problem = AgentProblem {
                 since: before.map_or(now, |it| it.since),
@@ -109,14 +115,13 @@ impl VoterProgress {
         &mut self,
         report: Option<&PeerReport>,
         cluster: &ClusterStatus,
-        known: &BTreeMap<u64, AgentProblem>,
+        faulty: &BTreeSet<u64>,
         at: Instant,
     ) -> Option<Symptom> {
         let position = report.map(|it| (it.applied, it.snapshot_chunks));
         let progress = position.filter(|it| it.0 != self.position.0 || self.position.1 < it.1);
         self.position = progress.unwrap_or(self.position);
         let is_behind = |applied| applied < cluster.commit_index;
-        let is_known = |id: &u64| known.get(id).is_some_and(|it| it.subject != UNCONNECTED_SUBJECT);
         // Both ends see a broken link, and the one with the lower ID reports it.
         let is_reported_by = |other: u64, id: u64| {
             let mut reports = cluster.reports.iter();
@@ -133,7 +138,7 @@ impl VoterProgress {
             Some(report) if cluster.leader == Some(report.id) => None,
             // All servers see the other symptoms alike.
             Some(report) => (report.findings.keys())
-                .find(|id| cluster.is_leader && **id != report.id && !is_known(id))
+                .find(|id| cluster.is_leader && **id != report.id && !faulty.contains(id))
                 .filter(|id| !is_reported_by(**id, report.id))
                 .map(|id| Symptom::Unconnected(*id)),
         };
@@ -186,7 +191,7 @@ impl Symptom {
             let problem = AgentProblem::critical("writes", &cause, &next_step);
             AgentProblem { is_cluster_wide: true, ..problem }
         } else if let Self::Unconnected(_) = self {
-            AgentProblem::warning(UNCONNECTED_SUBJECT, &cause, &next_step)
+            AgentProblem::warning("connection", &cause, &next_step)
         } else {
             AgentProblem::warning("replication", &cause, &next_step)
         }
@@ -242,8 +247,6 @@ impl Drop for PendingWrite<'_> {
     }
 }
 
-const UNCONNECTED_SUBJECT: &str = "connection";
-
 /// How long a failed write counts as evidence, unless a later one succeeds.
 const FAILURE_VALIDITY: Duration = Duration::from_secs(30);
 
@@ -271,28 +274,33 @@ mod tests {
         }
     }
 
-    /// Takes 100 samples, a second apart, of a healthy cluster that `change` has modified. Asserts
-    /// the seconds at which the list of problems changes.
-    #[track_caller]
-    fn check(change: impl Fn(&mut State, u64), expected: &[(u64, &str)]) {
-        let (mut tracker, start) = (ProgressTracker::default(), Instant::now());
-        let (mut changes, mut shown) = (Vec::new(), String::new());
+    /// Returns the status at the leader `n1`, which has the follower `n2`.
+    fn healthy_cluster() -> ClusterStatus {
         let peer = |id| RaftPeer {
             id,
             node: NodeName::new(&format!("n{id}")).unwrap(),
             address: ([127, 0, 0, 1], 8300).into(),
             is_voter: true,
         };
+        let mut cluster = ClusterStatus {
+            peers: vec![peer(1), peer(2)],
+            leader: Some(1),
+            is_leader: true,
+            is_sound: true,
+            ..ClusterStatus::default()
+        };
+        cluster.reports.push(cluster.build_own_status_report(2));
+        cluster
+    }
+
+    /// Takes 100 samples, a second apart, of a healthy cluster that `change` has modified. Asserts
+    /// the seconds at which the list of problems changes.
+    #[track_caller]
+    fn check(change: impl Fn(&mut State, u64), expected: &[(u64, &str)]) {
+        let (mut tracker, start) = (ProgressTracker::default(), Instant::now());
+        let (mut changes, mut shown) = (Vec::new(), String::new());
         for second in 0..100 {
-            let mut cluster = ClusterStatus {
-                peers: vec![peer(1), peer(2)],
-                leader: Some(1),
-                is_leader: true,
-                is_sound: true,
-                ..ClusterStatus::default()
-            };
-            cluster.reports.push(cluster.build_own_status_report(2));
-            let mut state = State { cluster, writes: WriteCounts::default() };
+            let mut state = State { cluster: healthy_cluster(), writes: WriteCounts::default() };
             change(&mut state, second);
             let State { cluster, writes } = state;
             let (own, at) = (cluster.build_own_status_report(1), Duration::from_secs(second));
@@ -367,6 +375,24 @@ mod tests {
         let finding = AgentProblem::default();
         let cause = "this server cannot reach n1, so the next election may fail";
         check(|it, _| it.follower().findings = [(1, finding.clone())].into(), &[(10, cause)]);
+    }
+
+    #[test]
+    fn follower_reports_the_full_disk_of_a_leader_of_an_older_version() {
+        let (mut tracker, start) = (ProgressTracker::default(), Instant::now());
+        let mut cluster = ClusterStatus { leader: Some(2), is_leader: false, ..healthy_cluster() };
+        cluster.reports[0] = PeerReport { id: 2, is_disk_full: true, ..PeerReport::default() };
+        let own = &cluster.build_own_status_report(1);
+        for at in [start, start + Symptom::DiskFull.time_to_report()] {
+            let writes = WriteCounts::default();
+            tracker.observe(&ProgressSample { cluster: &cluster, own, writes, at, now: Now(1) });
+        }
+        cluster.findings = tracker.problems().clone();
+        let shown = cluster.findings_of_leader().map(|(peer, it)| (peer.id, &*it.subject));
+        assert_eq!(shown.collect::<Vec<_>>(), [(2, "writes")]);
+        // A leader of this version sends its own findings, which take precedence.
+        cluster.reports[0].applied = Some(0);
+        assert_eq!(cluster.findings_of_leader().count(), 0);
     }
 
     #[test]

@@ -72,7 +72,7 @@ impl RpcHandler for RaftNode {
                 RpcMethod::Barrier => self.handle_forwarded::<BarrierRequest>(&body).await,
                 RpcMethod::Progress => {
                     let ReportRequest {} = self.decode_request(&body).await?;
-                    Ok(encode(&self.local_status_report()))
+                    Ok(encode(&self.local_status_report(&self.collect_cluster_status())))
                 }
                 RpcMethod::ClientRequest
                 | RpcMethod::Subscribe

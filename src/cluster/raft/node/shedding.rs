@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lictor_state::cluster::{ClusterStatus, PeerReport, ProposeError};
+use lictor_state::cluster::{ClusterStatus, ProposeError};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -68,7 +68,7 @@ pub(super) async fn shed_load_while_disk_unhealthy(inner: Weak<RaftNodeInner>) {
             let Some(node) = inner.upgrade().map(|inner| RaftNode { inner }) else { return };
             let is_impaired = health.is_failed_or_stalled();
             let is_shedding =
-                is_impaired && healthy_voters(&node.collect_cluster_status()).next().is_some();
+                is_impaired && node.collect_cluster_status().sound_voters().next().is_some();
             let is_superseded = node.inner.lineage().is_superseded();
             node.inner.shedding.set_redirecting_clients(is_shedding || is_superseded);
             if !is_impaired {
@@ -85,18 +85,12 @@ pub(super) async fn shed_load_while_disk_unhealthy(inner: Weak<RaftNodeInner>) {
     }
 }
 
-/// Returns the status reports of the other voters whose disk and Raft node are working.
-fn healthy_voters(cluster: &ClusterStatus) -> impl Iterator<Item = &PeerReport> {
-    let is_voter = |id| cluster.peers.iter().any(|peer| peer.id == id && peer.is_voter);
-    cluster.reports.iter().filter(move |report| report.is_sound && is_voter(report.id))
-}
-
 /// Returns the healthy voter with the longest log, if this server is the leader and the others form
 /// a quorum without it.
 pub(super) fn choose_next_leader(cluster: &ClusterStatus) -> Option<u64> {
     let voters = cluster.peers.iter().filter(|peer| peer.is_voter).count();
-    let has_quorum = voters / 2 < healthy_voters(cluster).count();
-    let best = healthy_voters(cluster).max_by_key(|report| report.last_log)?;
+    let has_quorum = voters / 2 < cluster.sound_voters().count();
+    let best = cluster.sound_voters().max_by_key(|report| report.last_log)?;
     (cluster.is_leader && has_quorum).then_some(best.id)
 }
 
