@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use crate::gossip::callback::Callbacks;
 use crate::gossip::driver::{PoolDriver, PoolRequest};
 use crate::gossip::keyring::Keyring;
 use crate::gossip::pool::is_source_allowed;
@@ -42,6 +43,7 @@ pub(in crate::gossip) struct StreamHandler {
     pub(in crate::gossip) keyring: Keyring,
     pub(in crate::gossip) members: watch::Receiver<Arc<Vec<Member>>>,
     pub(in crate::gossip) problems: watch::Receiver<ProblemReport>,
+    pub(in crate::gossip) callbacks: Callbacks,
 }
 
 /// Serves incoming streams until `stop` is cancelled. Streams over the connection limits are closed
@@ -116,7 +118,7 @@ async fn handle_stream(
 async fn read_request_and_respond(
     stream: &mut GossipStream,
     source: SocketAddr,
-    StreamHandler { requests, keyring, members, problems }: &StreamHandler,
+    StreamHandler { requests, keyring, members, problems, callbacks }: &StreamHandler,
 ) -> Result<(), FrameError> {
     loop {
         let frame = wire::read_frame(stream, keyring).await?;
@@ -125,6 +127,9 @@ async fn read_request_and_respond(
             let reply =
                 StreamFrame { key_report, ..StreamFrame::new(frame.sender, frame.datacenter) };
             return wire::write_frame(stream, &reply, keyring).await;
+        }
+        if frame.callback.is_some() {
+            return wire::write_frame(stream, &callbacks.respond(frame).await, keyring).await;
         }
         if frame.problems.is_some() {
             // Reports quote paths and errors, so without encryption only servers may read them.

@@ -37,6 +37,8 @@ mod fallback;
 
 mod inbound;
 
+mod callback;
+
 mod foreign;
 
 mod keyring;
@@ -49,6 +51,7 @@ mod member_file;
 
 mod clock;
 
+pub use self::callback::CallbackOutcome;
 pub use self::error::{GossipError, MISSED_ROTATION_REMEDY};
 pub use self::fallback::BlockedUdp;
 pub use self::keyring::Keyring;

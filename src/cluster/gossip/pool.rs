@@ -18,11 +18,13 @@ use lictor_base::model::limits::{EVENTS_WAITING_MAX, MEMBER_TAGS_BYTES_MAX};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
+use lictor_base::util::lock::lock;
 use tokio::net::UdpSocket;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::gossip::callback::{CallbackOutcome, Callbacks};
 use crate::gossip::clock::GossipClock;
 use crate::gossip::coordinates::{CoordinateTracker, PoolCoordinates};
 use crate::gossip::driver::{PoolDriver, PoolRequest, StateExchanges};
@@ -77,6 +79,9 @@ pub struct GossipPool {
     /// This agent's first identity, and its datacenter.
     local: (MemberIdentity, Datacenter),
     is_address_missing: Arc<AtomicBool>,
+    /// See [`Self::recently_joined`].
+    joined: Arc<std::sync::Mutex<Vec<SocketAddr>>>,
+    callbacks: Callbacks,
     tasks: TaskTracker,
 }
 
@@ -103,6 +108,7 @@ impl GossipPool {
         validate_tags(&options.local_member.tags)?;
         let clock = GossipClock::start();
         let mut membership = Membership::new(options, clock.now());
+        membership.withdraw_if_address_lost();
         let file = options.member_file.clone().map(|file| {
             let (writer, members) = MemberFileWriter::open(file, options.datacenter.clone());
             membership.start_rejoin(members, clock.now());
@@ -147,13 +153,16 @@ impl GossipPool {
         let pruned = task.pruned.subscribe();
         let (token, is_address_missing) =
             (stop.clone(), Arc::clone(&task.fallback.is_address_missing));
+        is_address_missing.store(options.local_member.tags.has_lost_address(), Ordering::Relaxed);
         tasks.spawn(in_current_sim_process(async move {
             let mut frame = TaskSupervisor::new("gossip", &token);
             while frame.run_and_back_off_on_panic(task.run(&token)).await {}
             task.save_member_file_on_shutdown().await;
         }));
         let problems = watch::Sender::default();
+        let callbacks = Callbacks::new(options, Arc::clone(&sockets.dialer));
         let handler = inbound::StreamHandler {
+            callbacks: callbacks.clone(),
             requests: requests.clone(),
             keyring: options.keyring.clone(),
             members: members.clone(),
@@ -180,6 +189,8 @@ impl GossipPool {
             problems,
             local,
             is_address_missing,
+            joined: Arc::default(),
+            callbacks,
             tasks,
         })
     }
@@ -287,9 +298,17 @@ impl GossipPool {
             responses.push(response);
         }
         let mut outcome = JoinOutcome::default();
-        for response in responses {
+        for (address, response) in addresses.iter().zip(responses) {
             match response.await.unwrap_or(Err(GossipError::Left)) {
-                Ok(name) => outcome.joined.push(name),
+                Ok(name) => {
+                    if self.is_address_missing() {
+                        let mut joined = lock(&self.joined);
+                        joined.retain(|it| it != address);
+                        joined.insert(0, *address);
+                        joined.truncate(JOINED_ADDRESSES_MAX);
+                    }
+                    outcome.joined.push(name);
+                }
                 Err(error) => outcome.errors.push(error),
             }
         }
@@ -310,11 +329,35 @@ impl GossipPool {
     pub async fn set_address(&self, address: Option<IpAddr>) {
         // The request fails only after this agent has left.
         let _ = self.requests.send(PoolRequest::SetAddress(address)).await;
+        let joined = address.map(|_| std::mem::take(&mut *lock(&self.joined)));
+        for address in joined.unwrap_or_default() {
+            let reply = oneshot::channel().0;
+            let _ = self.requests.send(PoolRequest::Join { address, reply }).await;
+        }
+    }
+
+    /// Returns the addresses that this agent has joined while its own was missing. If those agents
+    /// have lost theirs too, the member list lacks the new ones.
+    #[must_use]
+    pub fn recently_joined(&self) -> Vec<SocketAddr> {
+        lock(&self.joined).clone()
+    }
+
+    /// Asks the agent at `witness` to connect to this agent at `ip`. No member list changes.
+    pub async fn request_callback(&self, witness: SocketAddr, ip: IpAddr) -> CallbackOutcome {
+        let (local, datacenter) = self.sender();
+        self.callbacks.request(witness, ip, StreamFrame::new(local, datacenter)).await
     }
 
     /// Suspends the reports of blocked UDP while the host lacks the advertised address.
     pub fn set_address_missing(&self, is_missing: bool) {
         self.is_address_missing.store(is_missing, Ordering::Relaxed);
+        lock(&self.joined).retain(|_| is_missing);
+    }
+
+    #[must_use]
+    pub fn is_address_missing(&self) -> bool {
+        self.is_address_missing.load(Ordering::Relaxed)
     }
 
     pub async fn replace_udp_socket(&self, socket: UdpSocket) {
@@ -466,6 +509,8 @@ fn validate_tags(tags: &MemberTags) -> Result<(), GossipError> {
 
 /// Maximum number of concurrent keyring requests to other members.
 const KEYRING_CONCURRENCY: usize = 32;
+
+const JOINED_ADDRESSES_MAX: usize = 8;
 
 /// Capacity of the pool task's request queue.
 const REQUESTS_MAX: usize = 256;

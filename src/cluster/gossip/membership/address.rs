@@ -22,14 +22,27 @@ impl Membership {
         }
         if address.is_some() {
             self.local.state = LocalMemberState::Active;
+            // An agent that has started without its address has found no conflict in these members.
+            self.local.is_new &= self.swim.num_members() == 0;
             self.rejoin_with_higher_generation(0);
         } else {
-            // Fails only if a message cannot be encoded, and none is sent.
-            let _ = self.swim.leave_cluster(&mut IncarnationCapture(0));
-            self.local.state = LocalMemberState::AddressLost;
+            self.withdraw();
         }
         self.handle_swim_notifications(None);
         self.announce_to_servers_first();
+    }
+
+    /// Keeps this agent out of the pool at its start and after a conflict, if its tags ask for that.
+    pub(in crate::gossip) fn withdraw_if_address_lost(&mut self) {
+        if self.local.tags.values.has_lost_address() {
+            self.withdraw();
+        }
+    }
+
+    fn withdraw(&mut self) {
+        // Fails only if a message cannot be encoded, and none is sent.
+        let _ = self.swim.leave_cluster(&mut IncarnationCapture(0));
+        self.local.state = LocalMemberState::AddressLost;
     }
 
     /// Also contacts failed members, because this agent may have declared them all dead.

@@ -323,6 +323,7 @@ impl Membership {
             self.local.displaced_owner = Some((kind, Claimant::from_identity(&rival)));
         }
         self.rejoin_with_higher_generation(rival.generation);
+        self.withdraw_if_address_lost();
         self.local.departed_rival = is_certain.then_some(rival);
         for witness in witnesses.into_iter().take(WITNESSES_MAX) {
             self.start_state_exchange(witness, MemberFilter::All, ExchangePurpose::Sync);

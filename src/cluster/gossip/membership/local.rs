@@ -158,6 +158,20 @@ impl Membership {
         self.schedule_tag_delivery();
     }
 
+    /// Sends this agent's tags to the members that it has just found.
+    pub(super) fn announce_join(&mut self) {
+        self.broadcast_tags();
+        // A datagram would show a withdrawn agent as alive. The catch-up sends its record instead.
+        if !matches!(self.local.state, LocalMemberState::AddressLost) {
+            let _ = self.swim.gossip(&mut self.outbox);
+        }
+        self.outbox.schedule(TimerEvent::CatchUp, CATCH_UP_WAIT);
+        if self.is_large_pool() {
+            // This agent may have contacted only one server.
+            self.schedule_tag_delivery();
+        }
+    }
+
     pub(super) fn schedule_tag_delivery(&mut self) {
         if std::mem::replace(&mut self.local.tag_deliveries_left, TAG_DELIVERIES) == 0 {
             self.outbox.schedule(TimerEvent::DeliverTags, Duration::ZERO);

@@ -413,14 +413,7 @@ impl Membership {
         }
         let was_alone = std::mem::replace(&mut self.is_alone, self.swim.num_members() == 0);
         if was_alone && !self.is_alone {
-            // This agent has just joined, and the other members do not know its tags yet.
-            self.broadcast_tags();
-            let _ = self.swim.gossip(&mut self.outbox);
-            self.outbox.schedule(TimerEvent::CatchUp, CATCH_UP_WAIT);
-            if self.is_large_pool() {
-                // This agent may have contacted only one server.
-                self.schedule_tag_delivery();
-            }
+            self.announce_join();
         }
         let changed = std::mem::take(&mut self.outbox.changed);
         if std::mem::take(&mut self.outbox.needs_full_refresh) {

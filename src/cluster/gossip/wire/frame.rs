@@ -1,6 +1,7 @@
 //! Reads and writes the frames that agents exchange over streams.
 
 use std::io;
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -48,6 +49,19 @@ pub(in crate::gossip) struct StreamFrame {
     /// In a request, an empty report that asks for the receiver's. In the response, that report.
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) problems: Option<ProblemReport>,
+    /// Older versions ignore this field.
+    #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::gossip) callback: Option<CallbackMessage>,
+}
+
+/// A step of the test whether other agents reach the sender at an address.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(in crate::gossip) enum CallbackMessage {
+    /// Asks the receiver to send `Identify` to this address, and to relay the response.
+    Request(SocketAddr),
+    Identify,
+    /// The ID of the process that has responded, if any.
+    Response(Option<u64>),
 }
 
 impl StreamFrame {
@@ -64,6 +78,7 @@ impl StreamFrame {
             key_report: None,
             datagrams: None,
             problems: None,
+            callback: None,
         }
     }
 }

@@ -43,7 +43,7 @@ pub(in crate::gossip) use crate::gossip::wire::event::WireUserEvent;
 #[doc(hidden)]
 pub use crate::gossip::wire::frame::reencode_frame;
 pub(in crate::gossip) use crate::gossip::wire::frame::{
-    FrameError, MemberFilter, StreamFrame, encode_frame, read_frame, write_frame,
+    CallbackMessage, FrameError, MemberFilter, StreamFrame, encode_frame, read_frame, write_frame,
 };
 pub(in crate::gossip) use crate::gossip::wire::version::{
     ENCRYPTED_BYTE, VERSION_BYTE, WireFormatError,
