@@ -377,6 +377,7 @@ impl AgentHarness {
         cluster.has_leader.store(!setup.is_leaderless, Ordering::SeqCst);
         let options = AgentOptions {
             node: node("n1"),
+            awaits_address: false,
             node_info: NodeAttributes {
                 locality: setup.locality,
                 address: setup.node_address.map_or(node_info().address, Address::Ip),

@@ -145,6 +145,9 @@ pub struct AgentOptions {
     pub node: NodeName,
     /// The node's ID, addresses and built-in metadata. [`FileDefinitions`] has the configured metadata.
     pub node_info: NodeAttributes,
+    /// Whether the address in `node_info` may be unreachable. The agent then registers nothing before
+    /// [`Agent::move_node`].
+    pub awaits_address: bool,
     pub datacenter: Datacenter,
     /// Directory for API registrations and check states. `None` disables persistence.
     pub data_dir: Option<PathBuf>,
@@ -295,6 +298,10 @@ pub struct LocalView {
 }
 
 impl LocalView {
+    fn awaits_address(&self, options: &AgentOptions) -> bool {
+        options.awaits_address && self.moved_node_info.is_none()
+    }
+
     /// Returns whether the instance has another address or port here than in the catalog.
     #[must_use]
     pub fn has_moved_from(&self, stored: &Service) -> bool {

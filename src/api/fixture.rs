@@ -451,6 +451,7 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
     let options = AgentOptions {
         node: node.clone(),
         node_info: attributes,
+        awaits_address: false,
         datacenter: datacenter.clone(),
         data_dir: None,
         script_policy: ScriptPolicy::Never,

@@ -92,6 +92,13 @@ pub(crate) struct RemoteCatalog {
 }
 
 impl CatalogAccess {
+    pub(crate) fn is_only_voter(&self) -> bool {
+        self.backend.raft().is_some_and(|raft| {
+            let peers = self.proposer.cluster_status().peers;
+            peers.iter().filter(|it| it.is_voter).map(|it| it.id).eq([raft.id()])
+        })
+    }
+
     /// Opens a server's Raft state or a client agent's persisted cache. Cancelling `stop` ends
     /// pending requests to other datacenters.
     pub(crate) async fn open(

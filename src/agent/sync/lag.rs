@@ -63,7 +63,7 @@ impl LagMonitor {
                 old_entry.as_ref().map(Arc::as_ptr) == entry.as_ref().map(Arc::as_ptr)
                     && old_local.differs_only_in_output(&local)
             });
-            if view.is_ready() && !is_unchanged {
+            if view.is_ready() && !is_unchanged && !local.awaits_address(&self.options) {
                 let commands = local.preview_sync(&view, node, node_info);
                 let before = std::mem::take(&mut first_seen);
                 for difference in find_differences(&commands, entry.as_deref()) {

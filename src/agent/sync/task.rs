@@ -220,6 +220,10 @@ impl CatalogSyncer {
     /// differences.
     async fn sync_once(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> SyncReport {
         let (mut plan, mut scope) = self.plan_next_sync(due, extent);
+        if self.local.load().awaits_address(&self.options) {
+            let deferred_outputs = plan.deferred_outputs;
+            return SyncReport { outcome: SyncOutcome::NoLeader, deferred_outputs, scope };
+        }
         if self.proposer.leader_contact().has_leader && self.remove_displaced_entries(&plan).await {
             // Plan again, because removing a service also removes its unchanged checks.
             (plan, scope) = self.plan_next_sync(due, SyncExtent::Full);

@@ -18,6 +18,15 @@ use crate::syntax::value::{ConfigValue, ValueKind};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressTemplates(BTreeMap<AddressField, String>);
 
+/// The way in which the configuration determines the advertised address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddressRule<'a> {
+    /// The agent chooses one of the host's private addresses.
+    Automatic,
+    Template(&'a str),
+    Literal(IpAddr),
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum AddressField {
     Bind,
@@ -36,14 +45,25 @@ impl Config {
         self.bind_addr_wan.unwrap_or(self.bind_addr)
     }
 
-    /// Returns whether the advertised address is written in the configuration.
     #[must_use]
-    pub fn has_literal_address(&self) -> bool {
-        let is_literal = |field| !self.address_templates.0.contains_key(&field);
-        match self.advertise_addr {
-            Some(_) => is_literal(AddressField::Advertise),
-            None => !self.bind_addr.is_unspecified() && is_literal(AddressField::Bind),
+    pub fn address_rule(&self) -> AddressRule<'_> {
+        let (field, ip) = self.advertised_field();
+        match self.address_templates.0.get(&field) {
+            _ if ip.is_unspecified() => AddressRule::Automatic,
+            Some(template) => AddressRule::Template(template),
+            None => AddressRule::Literal(ip),
         }
+    }
+
+    /// Returns `None` if the advertised address has no template, or that has no single result.
+    #[must_use]
+    pub fn render_advertised_address(&self, interfaces: &NetworkInterfaces) -> Option<IpAddr> {
+        self.address_templates.render(&self.advertised_field().0, interfaces)
+    }
+
+    fn advertised_field(&self) -> (AddressField, IpAddr) {
+        let bind = (AddressField::Bind, self.bind_addr);
+        self.advertise_addr.map_or(bind, |ip| (AddressField::Advertise, ip))
     }
 
     /// Renders the node's addresses again. A template without a single result keeps its last one.
@@ -121,7 +141,7 @@ impl AddressTemplates {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ConfigSources, load};
+    use crate::{ConfigSources, LocalAddress, load};
 
     #[test]
     fn only_templates_follow_the_interfaces() {
@@ -136,8 +156,8 @@ mod tests {
             ..ConfigSources::default()
         };
         let mut config = load(&sources).unwrap().config;
-        assert!(!config.has_literal_address());
-        for interfaces in [vec![("eth0", IpAddr::from([10, 0, 0, 2]))], Vec::new()] {
+        assert!(matches!(config.address_rule(), AddressRule::Template(_)));
+        for interfaces in [vec![LocalAddress::new("eth0", [10, 0, 0, 2].into())], Vec::new()] {
             let interfaces = interfaces.into_iter().collect();
             config.render_node_addresses(&interfaces);
             config.render_service_addresses(&interfaces);

@@ -1,148 +1,209 @@
-//! Chooses the address that this agent advertises to the others.
+//! Applies the configured rule for the advertised address to the host's interfaces, without I/O.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
+use std::net::IpAddr;
 
-use lictor_base::durable;
-use lictor_config::{Config, NetworkInterfaces};
+use lictor_config::{AddressLifetime, AddressRule, Config, LocalAddress, NetworkInterfaces};
+use serde::{Deserialize, Serialize};
 
 use crate::ServerError;
-use crate::address::interfaces::HostInterfaces;
 
-/// The address that the agent advertises.
-#[derive(Debug)]
-pub(crate) struct AdvertisedAddress {
-    pub(crate) ip: IpAddr,
-    /// Explains a choice that was not obvious. The caller logs it once the log has started.
-    pub(crate) explanation: Option<String>,
-    /// Whether the next start should prefer this address.
-    should_persist: bool,
+/// The facts from which the agent chooses an address.
+#[derive(Clone, Copy)]
+pub(super) struct AddressChoice<'a> {
+    pub(super) config: &'a Config,
+    pub(super) interfaces: &'a NetworkInterfaces,
+    /// The source addresses of the routes to the servers.
+    pub(super) sources: &'a [IpAddr],
 }
 
-impl AdvertisedAddress {
-    /// Returns the configured address, or else the bind address, or else one of the host's private
-    /// IPv4 addresses. `token_servers` are the servers in a join token.
-    pub(crate) fn resolve(
-        config: &Config,
-        token_servers: &[SocketAddr],
-        host: &dyn HostInterfaces,
-    ) -> Result<Self, ServerError> {
-        if let Some(ip) = configured_address(config) {
-            return Ok(Self { ip, explanation: None, should_persist: false });
-        }
-        // Host names are skipped, because this agent may be the system's resolver.
-        let seeds = config.join.retry_join.iter().chain(&config.join.start_join);
-        let seeds = seeds.filter_map(|seed| seed.host.parse().ok());
-        let servers = seeds.chain(token_servers.iter().map(SocketAddr::ip));
-        let sources: Vec<_> = servers.filter_map(|ip| host.source_towards(ip)).collect();
-        let previous = config.data_dir.as_deref().and_then(read_previous);
-        Self::choose(&private_addresses(&host.read().unwrap_or_default()), previous, &sources)
-    }
+/// What the agent remembers from its previous run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct AddressHistory {
+    pub(super) origin: Option<Origin>,
+    /// The last address of this host that the agent has advertised.
+    pub(super) latest: Option<IpAddr>,
+}
 
-    /// Applies the same rules after the loss of an address, but only to usable addresses. `earlier` are
-    /// the addresses that the agent has advertised before.
-    pub(super) fn choose_replacement(
-        config: &Config,
-        interfaces: &NetworkInterfaces,
-        earlier: &[IpAddr],
-        sources: &[IpAddr],
-    ) -> Option<IpAddr> {
-        let allowed = &config.join.allowed_cidrs;
-        let is_usable = |ip: &IpAddr| {
-            is_usable_for_move(interfaces, *ip)
-                && (allowed.is_empty() || allowed.iter().any(|it| it.contains(ip)))
+/// The interface on which the agent was first advertised, and its last advertised address there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Origin {
+    pub(super) address: IpAddr,
+    pub(super) interface: String,
+}
+
+impl Origin {
+    /// The interface may have been renamed, or the address may have moved to a bridge or a bond.
+    pub(super) fn includes(&self, address: &LocalAddress<'_>) -> bool {
+        address.ip == self.address || address.interface == self.interface
+    }
+}
+
+impl<'a> AddressChoice<'a> {
+    /// Returns the address for the agent's start, and an explanation unless the choice is obvious.
+    pub(super) fn choose_at_start(
+        &self,
+        history: &AddressHistory,
+    ) -> Result<(IpAddr, Option<String>), ServerError> {
+        let allowed = self.allowed_addresses();
+        let original = history.origin.as_ref().and_then(|origin| {
+            let addresses = allowed.iter().copied().filter(|it| origin.includes(it));
+            self.select(addresses.collect(), [origin.address])
+        });
+        let has_carrier = |ip: &IpAddr| self.interfaces.find(*ip).is_some_and(|it| it.has_carrier);
+        let latest = history.latest.filter(|ip| allowed.iter().any(|it| it.ip == *ip));
+        let latest = latest.filter(|_| history.origin.is_some() || self.is_automatic());
+        let (ip, reason) = match (original, latest.filter(has_carrier).or(original).or(latest)) {
+            (Some(ip), _) if has_carrier(&ip) => {
+                (ip, "it is on the interface that this agent used before")
+            }
+            (_, Some(ip)) => (ip, "this agent advertised it before"),
+            (_, None) if self.is_automatic() => choose_private_address(&allowed, self.sources)?,
+            (_, None) => (self.config.advertise_addr.unwrap_or(self.config.bind_addr), ""),
         };
-        if let Some(ip) = configured_address(config) {
-            let can_listen = config.bind_addr.is_unspecified() || interfaces.has(config.bind_addr);
-            return Some(ip).filter(|ip| can_listen && is_usable(ip));
-        }
-        let mut private = private_addresses(interfaces);
-        private.retain(|(_, ip)| is_usable(ip));
-        Some(Self::choose(&private, earlier.iter().copied().find(is_usable), sources).ok()?.ip)
+        let is_obvious = matches!(*allowed, [only] if !is_container_bridge(only.interface));
+        let explanation = (self.is_automatic() && !is_obvious).then(|| {
+            let listed = list_addresses(&allowed);
+            format!(
+                "Advertising {ip} of the private addresses {listed}: {reason}; set `advertise_addr` to use another"
+            )
+        });
+        Ok((ip, explanation))
     }
 
-    /// Stores an automatically chosen address in the data directory, which must be locked.
-    pub(crate) fn persist(&self, data_dir: &Path) {
-        if self.should_persist {
-            store_preference(data_dir, self.ip);
-        }
+    /// Returns the addresses to which the agent may move from `current`.
+    pub(super) fn replacements(&self, current: IpAddr) -> Vec<LocalAddress<'a>> {
+        let Config { settings, join, .. } = self.config;
+        let mut addresses = self.allowed_addresses();
+        addresses.retain(|it| {
+            settings.follow_address_changes
+                && (it.ip != current && it.ip.is_ipv4() == current.is_ipv4())
+                && is_usable(it)
+                && (join.allowed_cidrs.is_empty()
+                    || join.allowed_cidrs.iter().any(|network| network.contains(&it.ip)))
+                && self.can_listen_for(it.ip)
+        });
+        addresses
     }
 
-    /// Applies the first rule that selects exactly one of the `private` addresses. `sources` are
-    /// the source addresses of the routes to the servers.
-    fn choose(
-        private: &[(String, IpAddr)],
-        previous: Option<IpAddr>,
-        sources: &[IpAddr],
-    ) -> Result<Self, ServerError> {
-        let all: Vec<_> = private.iter().map(|(_, ip)| *ip).collect();
-        let external = private.iter().filter(|(interface, _)| !is_container_bridge(interface));
-        let external: Vec<_> = external.map(|(_, ip)| *ip).collect();
-        let listed = all.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let rules = [
-            (all.as_slice(), "it is the only one, although it is on a container bridge"),
-            (previous.as_slice(), "this agent advertised it before"),
-            (sources, "the route to the servers uses it"),
-            (external.as_slice(), "the others are on container bridges"),
-        ];
-        for (preferred, reason) in rules {
-            let matching: BTreeSet<_> = preferred.iter().filter(|ip| all.contains(ip)).collect();
-            let (Some(&&ip), 1) = (matching.first(), matching.len()) else { continue };
-            let is_external = external.contains(&ip);
-            let explanation = (1 < all.len() || !is_external).then(|| {
-                format!(
-                    "Advertising {ip} of the private addresses {listed}: {reason}; set `advertise_addr` to use another"
-                )
-            });
-            // A bridge may be the only interface that is up early in a boot.
-            return Ok(Self { ip, explanation, should_persist: is_external });
+    /// Prefers a stable address, then the first of `known`, and then the choice of the rule.
+    pub(super) fn select(
+        &self,
+        mut addresses: Vec<LocalAddress<'_>>,
+        known: impl IntoIterator<Item = IpAddr>,
+    ) -> Option<IpAddr> {
+        let is_stable = |it: &LocalAddress<'_>| it.lifetime == AddressLifetime::Stable;
+        if addresses.iter().any(is_stable) {
+            addresses.retain(is_stable);
         }
-        // Do not guess: advertising the wrong address would cause failures on other agents.
-        Err(if all.is_empty() {
-            ServerError::NoPrivateAddress
-        } else {
-            ServerError::MultiplePrivateAddresses(listed)
+        known.into_iter().find(|ip| addresses.iter().any(|it| it.ip == *ip)).or_else(|| {
+            if self.is_automatic() {
+                Some(choose_private_address(&addresses, self.sources).ok()?.0)
+            } else {
+                Some(addresses.first()?.ip)
+            }
         })
     }
-}
 
-fn read_previous(data_dir: &Path) -> Option<IpAddr> {
-    fs_err::read_to_string(data_dir.join(ADVERTISE_ADDR_FILE)).ok()?.trim().parse().ok()
-}
+    /// Returns the interfaces without the addresses that the template prefers to `ip`, so that all
+    /// templates can be rendered to match.
+    pub(super) fn interfaces_for(&self, ip: IpAddr) -> NetworkInterfaces {
+        let found = self.template_results().find(|(result, _)| *result == ip);
+        found.map_or_else(|| self.interfaces.clone(), |(_, interfaces)| interfaces)
+    }
 
-/// Makes the next start prefer `ip`, if it has to choose an address.
-pub(super) fn store_preference(data_dir: &Path, ip: IpAddr) {
-    if read_previous(data_dir) != Some(ip) {
-        // The file is only a preference, so a full disk must not prevent the start.
-        let path = data_dir.join(ADVERTISE_ADDR_FILE);
-        drop(durable::write_atomically(&path, ip.to_string().as_bytes()));
+    /// Returns whether the next start should prefer `address`. A container bridge may be the only
+    /// interface that is up early in a boot.
+    pub(super) fn is_worth_remembering(&self, address: &LocalAddress<'_>) -> bool {
+        address.has_carrier && !(self.is_automatic() && is_container_bridge(address.interface))
+    }
+
+    /// Returns the host's addresses that the rule allows. A template's come in its order of preference.
+    fn allowed_addresses(&self) -> Vec<LocalAddress<'a>> {
+        if self.is_automatic() {
+            self.interfaces.active_addresses().filter(|it| is_private(it.ip)).collect()
+        } else {
+            self.template_results().filter_map(|(ip, _)| self.interfaces.find(ip)).collect()
+        }
+    }
+
+    /// Renders the template repeatedly, each time without its previous result.
+    fn template_results(&self) -> impl Iterator<Item = (IpAddr, NetworkInterfaces)> {
+        let config = self.config;
+        let render = move |interfaces: NetworkInterfaces| {
+            Some((config.render_advertised_address(&interfaces)?, interfaces))
+        };
+        let results =
+            std::iter::successors(render(self.interfaces.clone()), move |(ip, before)| {
+                render(before.without(*ip)).filter(|_| before.is_assigned(*ip))
+            });
+        results.take(TEMPLATE_RESULTS_MAX)
+    }
+
+    /// `bind_addr` may be lost too, although the template in `advertise_addr` has a new result.
+    fn can_listen_for(&self, ip: IpAddr) -> bool {
+        self.config.bind_addr.is_unspecified() || {
+            let mut config = self.config.clone();
+            config.render_node_addresses(&self.interfaces_for(ip));
+            self.interfaces.has(config.bind_addr)
+        }
+    }
+
+    fn is_automatic(&self) -> bool {
+        self.config.address_rule() == AddressRule::Automatic
     }
 }
 
-pub(super) fn configured_address(config: &Config) -> Option<IpAddr> {
-    config.advertise_addr.or(Some(config.bind_addr).filter(|ip| !ip.is_unspecified()))
+/// Applies the first rule that selects exactly one of the `private` addresses, and returns its reason.
+fn choose_private_address(
+    private: &[LocalAddress<'_>],
+    sources: &[IpAddr],
+) -> Result<(IpAddr, &'static str), ServerError> {
+    let all: Vec<_> = private.iter().map(|it| it.ip).collect();
+    let external = private.iter().filter(|it| !is_container_bridge(it.interface));
+    let external: Vec<_> = external.map(|it| it.ip).collect();
+    let rules = [
+        (all.as_slice(), "it is the only one, although it is on a container bridge"),
+        (sources, "the route to the servers uses it"),
+        (external.as_slice(), "the others are on container bridges"),
+    ];
+    for (preferred, reason) in rules {
+        let preferred: BTreeSet<_> = preferred.iter().collect();
+        let matching: BTreeSet<_> = all.iter().filter(|ip| preferred.contains(ip)).collect();
+        if let (Some(ip), 1) = (matching.first(), matching.len()) {
+            return Ok((**ip, reason));
+        }
+    }
+    // Do not guess: advertising the wrong address would cause failures on other agents.
+    Err(if all.is_empty() {
+        ServerError::NoPrivateAddress
+    } else {
+        ServerError::MultiplePrivateAddresses(list_addresses(private))
+    })
 }
 
-/// Returns whether the host has `ip`, and other machines can be expected to reach it.
-pub(super) fn is_usable_for_move(interfaces: &NetworkInterfaces, ip: IpAddr) -> bool {
-    let is_link_local = match ip {
+fn list_addresses(addresses: &[LocalAddress<'_>]) -> String {
+    addresses.iter().map(|it| it.ip.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// Returns whether other machines can be expected to reach the address.
+fn is_usable(address: &LocalAddress<'_>) -> bool {
+    let is_link_local = match address.ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    !is_link_local
-        && !ip.is_loopback()
-        && interfaces.active_addresses().any(|(name, own)| own == ip && !is_container_bridge(name))
+    address.has_carrier
+        && !is_link_local
+        && !address.ip.is_loopback()
+        && !is_container_bridge(address.interface)
 }
 
-/// Returns the addresses of RFC 1918, and those of RFC 6598, which go-sockaddr also treats as private.
-/// Each has the name of its interface.
-fn private_addresses(interfaces: &NetworkInterfaces) -> Vec<(String, IpAddr)> {
-    let private = interfaces.active_addresses().filter(|(_, ip)| match ip {
+/// Accepts the addresses of RFC 1918, and those of RFC 6598, which go-sockaddr also treats as private.
+fn is_private(ip: IpAddr) -> bool {
+    match ip {
         IpAddr::V4(ip) => ip.is_private() || matches!(ip.octets(), [100, 64..128, ..]),
         IpAddr::V6(_) => false,
-    });
-    private.map(|(interface, ip)| (interface.to_owned(), ip)).collect()
+    }
 }
 
 /// Returns whether an interface has a name that container engines and libvirt give their bridges.
@@ -153,30 +214,31 @@ fn is_container_bridge(interface: &str) -> bool {
         || BRIDGE_PREFIXES.iter().any(|prefix| interface.starts_with(prefix))
 }
 
-/// The file in the data directory that holds the automatically chosen address.
-const ADVERTISE_ADDR_FILE: &str = "advertise-addr";
+const TEMPLATE_RESULTS_MAX: usize = 32;
 
 const BRIDGE_PREFIXES: [&str; 9] =
     ["docker", "podman", "cni", "nerdctl", "nomad", "lxcbr", "lxdbr", "incusbr", "virbr"];
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
+    use lictor_config::{ConfigSources, load};
+
     use super::*;
 
-    fn choose(interfaces: &str, previous: &str, sources: &str) -> Option<AdvertisedAddress> {
-        let ip = |number: &str| format!("10.0.0.{number}").parse::<IpAddr>();
-        let numbered = interfaces.split_whitespace().zip(1..);
-        let private: Vec<_> = numbered
-            .map(|(name, number)| (name.to_owned(), IpAddr::from([10, 0, 0, number])))
-            .collect();
-        let sources: Vec<_> = sources.split_whitespace().flat_map(ip).collect();
-        AdvertisedAddress::choose(&private, ip(previous).ok(), &sources).ok()
+    /// Allows any address, and prefers the first. It has a result on every machine.
+    pub(in crate::address) const ANY_ADDRESS: &str =
+        r#"advertise_addr = "{{ GetAllInterfaces | limit 1 | attr `address` }}""#;
+
+    pub(in crate::address) fn load_config(settings: &str) -> Config {
+        let fragments = vec![format!("data_dir = \"/d\" {settings}")];
+        load(&ConfigSources { fragments, ..ConfigSources::default() }).unwrap().config
     }
 
     #[test]
     fn first_unambiguous_rule_chooses_the_address() {
+        let ip = |number: &str| format!("10.0.0.{number}").parse::<IpAddr>();
         // The interfaces have the addresses 10.0.0.1, 10.0.0.2 and so on.
-        for (interfaces, previous, sources, expected) in [
+        for (names, latest, sources, expected) in [
             ("", "1", "1", None),
             ("eth0", "2", "2", Some(1)),
             ("docker0", "", "", Some(1)),
@@ -188,42 +250,52 @@ mod tests {
             ("docker0 br-0123456789ab podman1 br-lan", "", "", Some(4)),
             ("docker0 docker_gwbridge", "", "", None),
         ] {
-            let chosen = choose(interfaces, previous, sources).map(|address| address.ip);
+            let numbered = names.split_whitespace().zip(1..);
+            let addresses =
+                numbered.map(|(name, it)| LocalAddress::new(name, [10, 0, 0, it].into()));
+            let choice = AddressChoice {
+                config: &Config::new(false),
+                interfaces: &addresses.collect(),
+                sources: &sources.split_whitespace().flat_map(ip).collect::<Vec<_>>(),
+            };
+            let history = AddressHistory { origin: None, latest: ip(latest).ok() };
+            let chosen = choice.choose_at_start(&history).ok().map(|it| it.0);
             let expected = expected.map(|number| IpAddr::from([10, 0, 0, number]));
-            assert_eq!(chosen, expected, "{interfaces}, before {previous}, routes {sources}");
+            assert_eq!(chosen, expected, "{names}, before {latest}, routes {sources}");
         }
     }
 
     #[test]
     fn only_a_usable_address_replaces_a_lost_one() {
-        for (interface, address, is_chosen, is_accepted_from_template) in [
-            ("eth0", "10.0.0.2", true, true),
-            ("eth0", "192.0.2.2", false, true),
-            ("eth0", "10.9.0.2", false, false),
-            ("docker0", "10.0.0.2", false, false),
-            ("eth0", "169.254.0.2", false, false),
-            ("eth0", "fe80::2", false, false),
-            ("lo", "127.0.0.1", false, false),
+        let allowed =
+            r#" serf_lan_allowed_cidrs = ["10.0.0.0/24", "127.0.0.0/8", "128.0.0.0/1", "::/0"]"#;
+        let configs = ["", ANY_ADDRESS].map(|rule| load_config(&format!("{rule}{allowed}")));
+        for (interface, address, expected) in [
+            ("eth0", "10.0.0.2", [true, true]),
+            ("eth0", "192.0.2.2", [false, true]),
+            ("eth0", "10.9.0.2", [false, false]),
+            ("docker0", "10.0.0.2", [false, false]),
+            ("eth0", "169.254.0.2", [false, false]),
+            ("eth0", "fe80::2", [false, false]),
+            ("lo", "127.0.0.1", [false, false]),
         ] {
-            let (ip, mut config) = (address.parse().unwrap(), Config::new(false));
-            config.join.allowed_cidrs = ["10.0.0.0/24", "127.0.0.0/8", "128.0.0.0/1", "::/0"]
-                .map(|it| it.parse().unwrap())
-                .into();
-            let interfaces = [(interface, ip)].into_iter().collect();
-            for (rendered, expected) in [(None, is_chosen), (Some(ip), is_accepted_from_template)] {
-                config.advertise_addr = rendered;
-                let chosen = AdvertisedAddress::choose_replacement(&config, &interfaces, &[], &[]);
-                assert_eq!(chosen, expected.then_some(ip), "{interface} {address} {rendered:?}");
-            }
+            let ip: IpAddr = address.parse().unwrap();
+            let lost = if ip.is_ipv4() { "10.0.0.1" } else { "fd00::1" }.parse().unwrap();
+            let interfaces = &[LocalAddress::new(interface, ip)].into_iter().collect();
+            let found = configs.each_ref().map(|config| {
+                !AddressChoice { config, interfaces, sources: &[] }.replacements(lost).is_empty()
+            });
+            assert_eq!(found, expected, "{interface} {address}");
         }
     }
 
     #[test]
-    fn bridge_address_is_not_persisted() {
-        let dir = tempfile::tempdir().unwrap();
-        let chosen = choose("docker0 eth0", "", "").unwrap();
-        chosen.persist(dir.path());
-        choose("docker0", "", "").unwrap().persist(dir.path());
-        assert_eq!(read_previous(dir.path()), Some(chosen.ip));
+    fn lost_bind_address_prevents_a_move() {
+        let config = &load_config(&format!(r#"{ANY_ADDRESS} bind_addr = "10.0.0.1""#));
+        let interfaces = &[LocalAddress::new("eth0", [10, 0, 0, 2].into())].into_iter().collect();
+        assert_eq!(
+            AddressChoice { config, interfaces, sources: &[] }.replacements(config.bind_addr),
+            []
+        );
     }
 }

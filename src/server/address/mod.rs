@@ -1,33 +1,36 @@
 //! Chooses the advertised address, and reacts when the host loses it.
 //!
-//! | the address | the agent |
-//! |---|---|
-//! | was never on this host, or returns within [`SETTLING_TIME`] | does nothing |
-//! | is gone, and its rule gives one that reaches the cluster | moves there |
-//! | is gone, without such a replacement | gives no more signs of life, unless it is the only voter |
-//! | replaced an earlier one that has returned | moves back |
-//!
-//! The listeners for DNS and HTTP do not move.
+//! [`decision`] has the rules, and this module runs its probes and actions. The listeners for DNS and
+//! HTTP do not move.
 
-pub(crate) mod choice;
+mod decision;
+
+mod choice;
+
+mod start;
+
+mod history;
+
+mod peers;
 
 pub(crate) mod interfaces;
 
 mod report;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::ready;
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use futures_util::StreamExt as _;
 use lictor_agent::Agent;
-use lictor_base::model::cluster::member::{Member, MemberStatus, MemberTags};
+use lictor_base::model::cluster::member::MemberTags;
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::GoDuration;
 use lictor_base::problems::ProblemSource;
 use lictor_base::supervise::{TaskSupervisor, spawn_blocking};
-use lictor_cluster::connect_from;
+use lictor_base::util::backoff::Backoff;
+use lictor_cluster::gossip::CallbackOutcome;
 use lictor_cluster::rpc::RpcClient;
 use lictor_config::{Config, NetworkInterfaces};
 use lictor_state::catalog::command::NodeAttributes;
@@ -35,10 +38,13 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use self::choice::{AdvertisedAddress, is_usable_for_move};
+use self::choice::{AddressChoice, AddressHistory};
+use self::decision::{Action, EARLIER_ADDRESSES_MAX, Observation, Probe, ProbeResults};
+pub(crate) use self::decision::{AddressState, SETTLING_TIME};
 use self::interfaces::HostInterfaces;
-use self::report::Obstacle;
+use self::peers::Peers;
 pub(crate) use self::report::describe_lost_member;
+pub(crate) use self::start::InitialAddress;
 use crate::api_backend::{MainLoopRequest, RunningAgentHandle};
 use crate::catalog_access::CatalogAccess;
 use crate::cluster::pool::PoolHandle;
@@ -52,12 +58,11 @@ pub(crate) struct AddressMonitor {
     config: Config,
     identity: AgentIdentity,
     state: AddressState,
-    /// The addresses that this agent has had to leave, the first one first.
-    earlier: Vec<IpAddr>,
-    /// The address from which the agent has last moved back.
-    temporary: Option<TemporaryAddress>,
-    /// The interface that has, or last had, the advertised address.
-    interface: Option<String>,
+    /// The addresses that the agent has left. Listeners and instances may have stayed there.
+    left: Vec<IpAddr>,
+    /// The content of the data directory.
+    history: AddressHistory,
+    started: Instant,
     host: Arc<dyn HostInterfaces>,
     sockets: SocketRebinder,
     lan_pool: PoolHandle,
@@ -66,25 +71,6 @@ pub(crate) struct AddressMonitor {
     catalog: CatalogAccess,
     agent: Agent,
     requests: mpsc::Sender<MainLoopRequest>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum AddressState {
-    /// The address has never been on this host, as behind NAT.
-    Foreign,
-    Present,
-    /// The address is present, and an earlier one has also been since this time.
-    Superfluous(Instant),
-    /// The address has been missing since this time.
-    Missing(Instant),
-    /// The address is missing, and the other agents no longer get signs of life.
-    Withdrawn,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct TemporaryAddress {
-    ip: IpAddr,
-    is_lost: bool,
 }
 
 /// The part of a move that the main loop applies, because it has the reloaded services.
@@ -99,18 +85,18 @@ pub(crate) struct AddressMove {
 impl AddressMonitor {
     pub(crate) fn new(
         ClusterContext { config, identity, catalog, .. }: ClusterContext<'_>,
+        state: AddressState,
         cluster: &ClusterService,
         handle: &RunningAgentHandle,
         host: Arc<dyn HostInterfaces>,
     ) -> Self {
-        let is_chosen = choice::configured_address(config).is_none();
         Self {
             config: Config { services: Vec::new(), checks: Vec::new(), ..config.clone() },
             identity: identity.clone(),
-            state: if is_chosen { AddressState::Present } else { AddressState::Foreign },
-            earlier: Vec::new(),
-            temporary: None,
-            interface: None,
+            state,
+            left: Vec::new(),
+            history: AddressHistory::load(config),
+            started: Instant::now(),
             host,
             sockets: cluster.sockets.clone(),
             lan_pool: cluster.lan_pool.clone(),
@@ -133,222 +119,181 @@ impl AddressMonitor {
             return;
         }
         let mut changes = self.host.watch();
+        let mut backoff = Backoff::new(CHECK_INTERVAL, CALLBACK_INTERVAL_MAX);
+        let mut lost = Vec::new();
         loop {
-            let interfaces = self.host.read();
-            let before = (self.identity.advertised, self.temporary);
-            if let Some(interfaces) = &interfaces {
-                Box::pin(self.check(interfaces)).await;
-            }
+            let mut results = ProbeResults::default();
+            let is_settled = Box::pin(self.check(&mut results, &mut lost)).await == Some(true);
             sleep(CHECK_INTERVAL).await;
-            let is_settled = before == (self.identity.advertised, self.temporary)
-                && matches!(self.state, AddressState::Foreign | AddressState::Present);
-            // A problem may end without a change of the interfaces.
-            let has_problems = !self.catalog.problems.of_source(ProblemSource::Address).is_empty();
-            if interfaces.is_some() && is_settled && !has_problems {
+            if results.callbacks.iter().all(|(_, it)| *it == CallbackOutcome::Unanswered) {
+                backoff.reset();
+            } else if !self.state.is_working() {
+                let _ = timeout(backoff.next_delay(), changes.next()).await;
+            }
+            if is_settled {
                 changes.next().await;
             }
         }
     }
 
-    async fn check(&mut self, interfaces: &NetworkInterfaces) {
-        let is_present = interfaces.has(self.identity.advertised);
-        // This excludes what this check discovers, because the services have not followed yet.
-        let temporary = self.temporary.filter(|it| it.is_lost).map(|it| it.ip);
-        let former = self.earlier.iter().copied().chain(temporary);
-        let lost: Vec<_> = former.filter(|ip| !interfaces.has(*ip)).collect();
-        for pool in self.wan_pool.iter().chain([&self.lan_pool]) {
-            pool.set_address_missing(!is_present && self.state != AddressState::Foreign);
+    /// Makes and applies one decision. `lost` are the left addresses that the host lacked last time.
+    /// Returns whether the next one can wait for a change of the interfaces, or `None` without their list.
+    async fn check(&mut self, results: &mut ProbeResults, lost: &mut Vec<IpAddr>) -> Option<bool> {
+        let before = self.state.clone();
+        let (action, interfaces) = self.decide(results).await?;
+        let loss = self.apply(&before, action, &interfaces).await;
+        self.pools().for_each(|pool| pool.set_address_missing(!self.state.is_working()));
+        // Wait at the best candidate, where the operator's `join` and the other servers look for it.
+        let candidate = results.listens.iter().find(|(_, it)| loss.is_some() && it.is_ok());
+        let address = candidate.map_or(self.identity.advertised, |(ip, _)| *ip);
+        let is_listening = self.listen(address, &interfaces).await.is_ok();
+
+        // The services have not followed yet, so the next check reports a newly lost address.
+        lost.retain(|ip| !interfaces.has(*ip) && self.left.contains(ip));
+        let leftovers = report::describe_leftovers(&self.config, &self.agent.local(), lost);
+        let all_lost: Vec<_> =
+            self.left.iter().copied().filter(|ip| !interfaces.has(*ip)).collect();
+        let is_unchanged = all_lost.len() == lost.len() && self.state == before;
+        if all_lost.len() != lost.len() && self.state.is_working() {
+            *lost = all_lost;
+            // A reload may have rendered the templates while the host had both addresses.
+            self.update_registrations(&interfaces).await;
         }
-        let obstacle = if is_present {
-            self.interface = interface_of(interfaces, self.identity.advertised).map(str::to_owned);
-            if let Some(temporary) = &mut self.temporary
-                && !temporary.is_lost
-                && !interfaces.has(temporary.ip)
-            {
-                temporary.is_lost = true;
-                // A reload may have rendered the templates while the host had both addresses.
-                self.update_registrations(interfaces.clone()).await;
-            }
-            self.stay_or_move_back(interfaces).await;
-            None
-        } else {
-            self.move_or_withdraw(interfaces).await
-        };
-        let loss = obstacle.map(|it| it.describe(self.identity.advertised, self.is_only_voter()));
-        let leftovers = report::describe_leftovers(&self.config, &self.agent.local(), &lost);
+        // A problem may end without a change of the interfaces.
+        let is_settled =
+            is_unchanged && is_listening && leftovers.is_empty() && self.state.is_settled();
         self.catalog.problems.set(ProblemSource::Address, loss.into_iter().chain(leftovers));
+        self.update_history(&interfaces).await;
+        Some(is_settled)
     }
 
-    async fn stay_or_move_back(&mut self, interfaces: &NetworkInterfaces) {
-        if let Err(error) =
-            self.sockets.rebind(&self.config, &self.lan_pool, self.wan_pool.as_ref()).await
-        {
-            return tracing::debug!(%error, "cannot listen on the returned address yet");
-        }
-        if matches!(self.state, AddressState::Missing(_) | AddressState::Withdrawn) {
-            tracing::info!("the machine has its address {} again", self.identity.advertised);
-        }
-        if self.state == AddressState::Withdrawn {
-            self.announce_address().await;
-        }
-        let returned = self.earlier.iter().copied().find(|ip| is_usable_for_move(interfaces, *ip));
-        self.state = match (returned, self.state) {
-            (None, _) => AddressState::Present,
-            (Some(_), state @ AddressState::Superfluous(_)) => state,
-            (Some(_), _) => AddressState::Superfluous(Instant::now()),
-        };
-        if let (Some(returned), AddressState::Superfluous(since)) = (returned, self.state)
-            && SETTLING_TIME <= since.elapsed()
-        {
-            self.state = AddressState::Superfluous(Instant::now());
-            // With both addresses, a template may give either.
-            let others = interfaces.without(self.identity.advertised);
-            if let Ok((address, config)) = self.apply_rule(&others)
-                && address == returned
-                && self.reaches_cluster(address, interfaces).await
-                && self
-                    .sockets
-                    .rebind(&config, &self.lan_pool, self.wan_pool.as_ref())
-                    .await
-                    .is_ok()
-            {
-                self.move_to(address, config, others).await;
+    /// Reads the interfaces again after each probe, which may take seconds.
+    async fn decide(&mut self, results: &mut ProbeResults) -> Option<(Action, NetworkInterfaces)> {
+        loop {
+            let interfaces = self.host.read()?;
+            let peers = Peers::list(&self.config, &self.lan_pool, &self.catalog, &interfaces);
+            let sources =
+                peers.server_ips().into_iter().filter_map(|it| self.host.source_towards(it));
+            let sources: Vec<_> = sources.collect();
+            let observation = Observation {
+                choice: AddressChoice {
+                    config: &self.config,
+                    interfaces: &interfaces,
+                    sources: &sources,
+                },
+                is_only_voter: self.catalog.is_only_voter(),
+                has_peers: peers.exist(),
+                now: self.started.elapsed(),
+                results,
+            };
+            match self.state.decide(observation) {
+                Ok(action) => return Some((action, interfaces)),
+                Err(Probe::Listen(ip)) => {
+                    results.listens.push((ip, self.listen(ip, &interfaces).await))
+                }
+                Err(Probe::Connect(ip)) => {
+                    // The other servers may have been renumbered too.
+                    let own = interfaces.find(ip).zip(self.state.origin());
+                    let accepts_clients = self.config.server
+                        && own.is_some_and(|(own, origin)| origin.includes(&own));
+                    results.connects.push((ip, peers.connect_from(ip, accepts_clients).await));
+                }
+                Err(Probe::Callback(ip)) => {
+                    results.callbacks.push((ip, peers.request_callback(ip).await))
+                }
             }
         }
     }
 
-    /// Returns why the agent is left without an address, if it is.
-    async fn move_or_withdraw(&mut self, interfaces: &NetworkInterfaces) -> Option<Obstacle> {
-        match self.state {
-            AddressState::Foreign => return None,
-            AddressState::Present | AddressState::Superfluous(_) => {
-                let loss = report::describe_loss(self.identity.advertised);
+    /// Returns the problem of an agent that is left without an address.
+    async fn apply(
+        &mut self,
+        before: &AddressState,
+        action: Action,
+        interfaces: &NetworkInterfaces,
+    ) -> Option<AgentProblem> {
+        let old = self.identity.advertised;
+        match action {
+            Action::Stay if before.is_working() && !self.state.is_working() => {
+                let loss = report::describe_loss(old, interfaces);
                 tracing::warn!("{loss}; waiting {} for its return", GoDuration(SETTLING_TIME));
-                self.state = AddressState::Missing(Instant::now());
-                return None;
             }
-            AddressState::Missing(since) if since.elapsed() < SETTLING_TIME => return None,
-            AddressState::Missing(_) | AddressState::Withdrawn => {}
-        }
-        let obstacle = self.try_to_move(interfaces).await.err()?;
-        if self.state != AddressState::Withdrawn && !self.is_only_voter() {
-            self.state = AddressState::Withdrawn;
-            self.reconnect(None);
-            self.lan_pool.set_tags([(MemberTags::ADDRESS_LOST, Some("1".to_owned()))]).await;
-            self.lan_pool.set_address(None).await;
-            if let Some(pool) = &self.wan_pool
-                && advertised_wan_address(&self.config, &self.identity) == self.identity.advertised
-            {
-                pool.set_address(None).await;
+            Action::Stay | Action::Resume => {
+                if !before.is_working() && self.state.is_working() {
+                    tracing::info!("the advertised address {old} is usable");
+                }
+                if action == Action::Resume {
+                    self.announce_address(interfaces).await;
+                }
+            }
+            Action::Move(address) => {
+                tracing::warn!(
+                    "{}",
+                    report::describe_move(old, address, interfaces, self.config.server)
+                );
+                self.left.retain(|it| *it != address);
+                self.left.insert(0, old);
+                self.left.truncate(EARLIER_ADDRESSES_MAX);
+                self.config = self.config_for(address, interfaces);
+                self.identity.advertised = address;
+                self.announce_address(interfaces).await;
+            }
+            Action::Fail(obstacle) => {
+                if self.state.is_withdrawn() && !before.is_withdrawn() {
+                    self.withdraw().await;
+                }
+                return Some(report::describe_failure(&obstacle, &self.state, interfaces));
             }
         }
-        Some(obstacle)
+        None
     }
 
-    async fn try_to_move(&mut self, interfaces: &NetworkInterfaces) -> Result<(), Obstacle> {
-        let (address, config) = self.apply_rule(interfaces)?;
-        // Listen first. If all servers have new addresses, each waits until it reaches another.
-        let bound = self.sockets.rebind(&config, &self.lan_pool, self.wan_pool.as_ref()).await;
-        bound.map_err(|error| Obstacle::Unbound(error.to_string()))?;
-        if !self.reaches_cluster(address, interfaces).await {
-            return Err(Obstacle::Unreachable(address));
-        }
-        self.move_to(address, config, interfaces.clone()).await;
-        Ok(())
+    /// Moves the sockets to where they belong while `address` is advertised.
+    async fn listen(
+        &mut self,
+        address: IpAddr,
+        interfaces: &NetworkInterfaces,
+    ) -> Result<(), String> {
+        let moved =
+            (address != self.identity.advertised).then(|| self.config_for(address, interfaces));
+        let config = moved.as_ref().unwrap_or(&self.config);
+        let bound = self.sockets.rebind(config, &self.lan_pool, self.wan_pool.as_ref()).await;
+        bound.map_err(|error| error.to_string())
     }
 
-    /// Returns the address that the agent would choose among `interfaces`, with its configuration.
-    fn apply_rule(&self, interfaces: &NetworkInterfaces) -> Result<(IpAddr, Config), Obstacle> {
-        if self.config.has_literal_address() {
-            return Err(Obstacle::Literal);
-        }
-        if !self.config.settings.follow_address_changes {
-            return Err(Obstacle::Disabled);
-        }
+    fn config_for(&self, address: IpAddr, interfaces: &NetworkInterfaces) -> Config {
         let mut config = self.config.clone();
-        config.render_node_addresses(interfaces);
-        let servers = self.other_servers().into_iter();
-        let sources: Vec<_> = servers.filter_map(|it| self.host.source_towards(it.ip())).collect();
-        let address =
-            AdvertisedAddress::choose_replacement(&config, interfaces, &self.earlier, &sources);
-        let address = address.filter(|it| it.is_ipv4() == self.identity.advertised.is_ipv4());
-        Ok((address.ok_or(Obstacle::NoReplacement)?, config))
+        config.render_node_addresses(&self.interfaces_for(address, interfaces));
+        config
     }
 
-    /// Returns whether another agent accepts a connection from `source`, or none has to.
-    ///
-    /// That must be a server, unless this is a server whose peers may have moved too, or that has none.
-    /// The client agents then spread its address.
-    async fn reaches_cluster(&self, source: IpAddr, interfaces: &NetworkInterfaces) -> bool {
-        let (mut targets, seeds) = (self.other_servers(), &self.config.join.retry_join);
-        let is_renumbered = self.config.server && self.is_on_same_interface(source, interfaces);
-        let is_alone = self.is_only_voter() || (targets.is_empty() && seeds.is_empty());
-        if is_renumbered || is_alone {
-            targets.extend(self.some_client_agents());
-        }
-        if is_alone && (is_renumbered || targets.is_empty()) {
-            return true;
-        }
-        let connect_to_any = async |targets: Vec<SocketAddr>| {
-            // The host still reaches its own addresses on an interface that is down.
-            let remote = targets.into_iter().filter(|to| !interfaces.is_assigned(to.ip()));
-            let network = &self.catalog.dialer.network;
-            let attempts = remote.map(|to| network.connect(to, connect_from(source, to)));
-            attempts.collect::<FuturesUnordered<_>>().any(|it| ready(it.is_ok())).await
-        };
-        // The servers may have new addresses too, under the same host names.
-        let through_seeds = async { connect_to_any(self.lan_pool.resolve(seeds).await).await };
-        let connecting = async {
-            tokio::select! {
-                biased;
-                true = connect_to_any(targets) => true,
-                true = through_seeds => true,
-                else => false,
-            }
-        };
-        timeout(CONNECT_TIMEOUT, connecting).await == Ok(true)
+    /// Returns the interfaces with which the templates give `address`, and none that the agent has left.
+    fn interfaces_for(&self, address: IpAddr, interfaces: &NetworkInterfaces) -> NetworkInterfaces {
+        let left = self.left.iter().chain([&self.identity.advertised]).filter(|it| **it != address);
+        let interfaces = &left.fold(interfaces.clone(), |rest, ip| rest.without(*ip));
+        AddressChoice { config: &self.config, interfaces, sources: &[] }.interfaces_for(address)
     }
 
-    async fn move_to(&mut self, address: IpAddr, config: Config, interfaces: NetworkInterfaces) {
-        let left = std::mem::replace(&mut self.identity.advertised, address);
-        (self.config, self.state) = (config, AddressState::Present);
-        let notice = report::describe_move(left, address, self.config.server);
-        if let Some(position) = self.earlier.iter().position(|it| *it == address) {
-            self.earlier.truncate(position);
-            self.temporary = Some(TemporaryAddress { ip: left, is_lost: false });
-            tracing::warn!("this agent moves from {left} back to its earlier address {address}");
-        } else {
-            self.earlier.truncate(EARLIER_ADDRESSES_MAX - 1);
-            self.earlier.push(left);
-            self.temporary = None;
-            tracing::warn!("{notice}");
-        }
-        self.announce_address().await;
-        // After a move to another interface, the next start still prefers the original address.
-        let is_preferred =
-            self.temporary.is_some() || self.is_on_same_interface(address, &interfaces);
-        self.update_registrations(interfaces).await;
-        if is_preferred && let Some(data_dir) = self.config.data_dir.clone() {
-            drop(spawn_blocking(move || choice::store_preference(&data_dir, address)).await);
-        }
-    }
-
-    async fn update_registrations(&self, interfaces: NetworkInterfaces) {
-        let (address, node) =
-            (self.identity.advertised, node_attributes(&self.config, &self.identity));
-        let first = self.earlier.first();
-        let notice = first.map(|it| report::describe_move(*it, address, self.config.server));
-        let moved = Box::new(AddressMove { address, node, interfaces, notice });
-        // The main loop is gone only during a shutdown.
-        drop(self.requests.send(MainLoopRequest::Move(moved)).await);
-    }
-
-    async fn announce_address(&self) {
+    async fn announce_address(&self, interfaces: &NetworkInterfaces) {
         self.reconnect(Some(self.identity.advertised));
-        self.lan_pool.set_tags([(MemberTags::ADDRESS_LOST, None)]).await;
-        self.lan_pool.set_address(Some(self.identity.advertised)).await;
-        if let Some(pool) = &self.wan_pool {
-            pool.set_address(Some(advertised_wan_address(&self.config, &self.identity))).await;
+        let addresses =
+            [self.identity.advertised, advertised_wan_address(&self.config, &self.identity)];
+        for (pool, address) in self.pools().zip(addresses) {
+            pool.set_tags([(MemberTags::ADDRESS_LOST, None)]).await;
+            pool.set_address(Some(address)).await;
+        }
+        self.update_registrations(interfaces).await;
+    }
+
+    async fn withdraw(&self) {
+        self.reconnect(None);
+        let shares_address =
+            advertised_wan_address(&self.config, &self.identity) == self.identity.advertised;
+        for pool in
+            [&self.lan_pool].into_iter().chain(self.wan_pool.iter().filter(|_| shares_address))
+        {
+            pool.set_tags([(MemberTags::ADDRESS_LOST, Some("1".to_owned()))]).await;
+            pool.set_address(None).await;
         }
     }
 
@@ -358,49 +303,38 @@ impl AddressMonitor {
         self.rpc.set_local_ip(address);
     }
 
-    /// Returns the gossip and RPC addresses of the other servers, because either port may be blocked.
-    fn other_servers(&self) -> Vec<SocketAddr> {
-        let (members, peers) =
-            (self.lan_pool.members(), self.catalog.proposer.cluster_status().peers);
-        let members =
-            members.iter().skip(1).filter(|it| it.is_server() && it.status != MemberStatus::Left);
-        let peers = peers.iter().filter(|it| it.node != self.identity.node).map(|it| it.address);
-        members.map(Member::gossip_address).chain(peers).collect()
+    async fn update_registrations(&self, interfaces: &NetworkInterfaces) {
+        let address = self.identity.advertised;
+        let describe =
+            |first| report::describe_move(first, address, interfaces, self.config.server);
+        let moved = AddressMove {
+            address,
+            node: node_attributes(&self.config, &self.identity),
+            interfaces: self.interfaces_for(address, interfaces),
+            notice: self.state.first_address().map(describe),
+        };
+        // The main loop is gone only during a shutdown.
+        drop(self.requests.send(MainLoopRequest::Move(Box::new(moved))).await);
     }
 
-    /// Includes failed members, because this agent has not received their datagrams.
-    fn some_client_agents(&self) -> Vec<SocketAddr> {
-        let members = self.lan_pool.members();
-        let clients = [MemberStatus::Alive, MemberStatus::Failed].into_iter().flat_map(|status| {
-            members.iter().skip(1).filter(move |it| !it.is_server() && it.status == status)
-        });
-        clients.take(CONTACTED_CLIENTS_MAX).map(Member::gossip_address).collect()
+    async fn update_history(&mut self, interfaces: &NetworkInterfaces) {
+        let choice = AddressChoice { config: &self.config, interfaces, sources: &[] };
+        let Some(history) = self.state.history(choice).filter(|it| *it != self.history) else {
+            return;
+        };
+        self.history = history.clone();
+        let config = self.config.clone();
+        drop(spawn_blocking(move || history.store(&config)).await);
     }
 
-    fn is_on_same_interface(&self, ip: IpAddr, interfaces: &NetworkInterfaces) -> bool {
-        self.interface.as_deref().is_none_or(|own| interface_of(interfaces, ip) == Some(own))
-    }
-
-    fn is_only_voter(&self) -> bool {
-        let peers = self.catalog.proposer.cluster_status().peers;
-        let voters = peers.iter().filter(|it| it.is_voter).map(|it| it.id);
-        self.catalog.backend.raft().is_some_and(|raft| voters.eq([raft.id()]))
+    /// Returns the LAN pool, and then a server's WAN pool.
+    fn pools(&self) -> impl Iterator<Item = &PoolHandle> {
+        [&self.lan_pool].into_iter().chain(&self.wan_pool)
     }
 }
-
-fn interface_of(interfaces: &NetworkInterfaces, ip: IpAddr) -> Option<&str> {
-    interfaces.active_addresses().find_map(|(name, own)| (own == ip).then_some(name))
-}
-
-/// A DHCP client or a network manager may remove an address and add it again.
-pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(5);
 
 /// Also limits the cost of a host whose containers keep adding interfaces.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Allows for one lost SYN.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
-
-const EARLIER_ADDRESSES_MAX: usize = 8;
-
-const CONTACTED_CLIENTS_MAX: usize = 8;
+/// Each callback costs the servers a connection, so failed ones slow down to this interval.
+const CALLBACK_INTERVAL_MAX: Duration = Duration::from_secs(15);

@@ -5,45 +5,54 @@ use std::net::IpAddr;
 use lictor_agent::LocalView;
 use lictor_base::model::cluster::member::Member;
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_config::{Config, HttpAddress};
+use lictor_config::{AddressLifetime, Config, HttpAddress, NetworkInterfaces};
 
-/// The reason why an agent does not move away from a lost address.
-pub(super) enum Obstacle {
-    Literal,
-    Disabled,
-    NoReplacement,
-    /// The other agents do not respond to this replacement.
-    Unreachable(IpAddr),
-    /// The sockets cannot move, for this reason.
-    Unbound(String),
-}
+use crate::address::decision::{AddressState, Obstacle};
 
-impl Obstacle {
-    /// The only voter cannot fail, so DNS keeps returning its lost address.
-    pub(super) fn describe(&self, lost: IpAddr, is_only_voter: bool) -> AgentProblem {
-        let reason = match self {
-            Self::Literal => "the configuration names that address".to_owned(),
-            Self::Disabled => "`follow_address_changes` is off".to_owned(),
-            Self::NoReplacement => "the agent finds no single usable replacement".to_owned(),
-            Self::Unreachable(other) => format!("the cluster is not reachable from {other}"),
-            Self::Unbound(error) => format!("the agent {error}"),
-        };
-        let new = if is_only_voter { AgentProblem::critical } else { AgentProblem::warning };
-        new(AgentProblem::LOST_ADDRESS, &format!("{}, and {reason}", describe_loss(lost)), REMEDY)
-    }
+/// The only voter cannot fail, so DNS keeps returning its lost address.
+pub(super) fn describe_failure(
+    obstacle: &Obstacle,
+    state: &AddressState,
+    interfaces: &NetworkInterfaces,
+) -> AgentProblem {
+    let (reason, remedy) = match obstacle {
+        Obstacle::Literal => ("the configuration names that address".to_owned(), RESTART_REMEDY),
+        Obstacle::Disabled => ("`follow_address_changes` is off".to_owned(), RESTART_REMEDY),
+        Obstacle::NoReplacement => {
+            ("the agent finds no single usable replacement".to_owned(), RESTART_REMEDY)
+        }
+        Obstacle::Isolated(other) => {
+            (format!("the cluster is not reachable from {other}"), JOIN_REMEDY)
+        }
+        Obstacle::Unreached(other) => {
+            (format!("no other agent reaches this one at {other}"), RESTART_REMEDY)
+        }
+        Obstacle::Unbound(error) => (format!("the agent {error}"), RESTART_REMEDY),
+    };
+    // An agent that has started on another interface has lost the address of its previous run.
+    let is_present = interfaces.find(state.advertised()).is_some_and(|it| it.has_carrier);
+    let lost = state.origin().filter(|_| is_present).map_or(state.advertised(), |it| it.address);
+    let cause = format!("{}, and {reason}", describe_loss(lost, interfaces));
+    let new = if state.is_withdrawn() { AgentProblem::warning } else { AgentProblem::critical };
+    new(AgentProblem::LOST_ADDRESS, &cause, remedy)
 }
 
 /// Describes the problem of a member whose own report cannot be fetched, because of that problem.
 pub(crate) fn describe_lost_member(member: &Member) -> AgentProblem {
-    let cause =
-        format!("{} (its log says why the agent has not moved)", describe_loss(member.address));
-    AgentProblem::warning(AgentProblem::LOST_ADDRESS, &cause, REMEDY)
+    let cause = describe_loss(member.address, &NetworkInterfaces::default());
+    let next_step = "restore that address, or see the agent's log for why it has not moved";
+    AgentProblem::warning(AgentProblem::LOST_ADDRESS, &cause, next_step)
 }
 
-pub(super) fn describe_move(lost: IpAddr, current: IpAddr, is_server: bool) -> String {
+pub(super) fn describe_move(
+    old: IpAddr,
+    new: IpAddr,
+    interfaces: &NetworkInterfaces,
+    is_server: bool,
+) -> String {
     let advice =
         if is_server { "; update `retry_join` on the agents that list the old one" } else { "" };
-    format!("{}, so the agent now advertises {current}{advice}", describe_loss(lost))
+    format!("{}, so the agent now advertises {new}{advice}", describe_loss(old, interfaces))
 }
 
 /// Describes the listeners and the instances that have stayed at the `lost` addresses.
@@ -71,9 +80,21 @@ pub(super) fn describe_leftovers(
     listeners.into_iter().chain(instances).collect()
 }
 
-pub(super) fn describe_loss(address: IpAddr) -> String {
-    format!("the machine has lost its advertised address {address}")
+/// Says why the agent cannot stay at `address`.
+pub(super) fn describe_loss(address: IpAddr, interfaces: &NetworkInterfaces) -> String {
+    let loss = format!("the machine has lost its advertised address {address}");
+    match interfaces.find(address) {
+        None => loss,
+        Some(own) if !own.has_carrier => format!("{loss} ({} has no carrier)", own.interface),
+        Some(own) if own.lifetime == AddressLifetime::Deprecated => {
+            format!("the advertised address {address} is deprecated")
+        }
+        Some(_) => format!("the address {address} was only a substitute"),
+    }
 }
 
-const REMEDY: &str =
+const RESTART_REMEDY: &str =
     "restore that address, or restart the agent with a new `advertise_addr` or `bind_addr`";
+
+const JOIN_REMEDY: &str = "restore that address; if the servers have new addresses, run `lictor join` \
+    with them on this machine, and update `retry_join`";

@@ -243,6 +243,9 @@ impl ClusterService {
         let backend = &catalog.backend;
         let (stop, stop_gossip) = (CancellationToken::new(), CancellationToken::new());
         let mut tasks = JoinSet::new();
+        if identity.is_withdrawn {
+            endpoint.client.set_local_ip(None);
+        }
         let mut member = settings::build_lan_member(
             config,
             identity,

@@ -17,8 +17,8 @@ use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::supervise::TaskGroup;
 use lictor_base::util::lock::lock;
 use lictor_cluster::gossip::{
-    BlockedUdp, GossipError, GossipPool, GossipTiming, Keyring, MemberFile, PoolOptions,
-    PoolSockets,
+    BlockedUdp, CallbackOutcome, GossipError, GossipPool, GossipTiming, Keyring, MemberFile,
+    PoolOptions, PoolSockets,
 };
 use lictor_config::{Config, GossipEncryption, SeedAddress};
 use tokio::net::UdpSocket;
@@ -349,6 +349,23 @@ impl PoolHandle {
 
     pub(crate) fn set_address_missing(&self, is_missing: bool) {
         self.pool.iter().for_each(|pool| pool.set_address_missing(is_missing));
+    }
+
+    pub(crate) fn is_address_missing(&self) -> bool {
+        self.pool.as_ref().is_some_and(GossipPool::is_address_missing)
+    }
+
+    pub(crate) fn recently_joined(&self) -> Vec<SocketAddr> {
+        self.pool.as_ref().map(GossipPool::recently_joined).unwrap_or_default()
+    }
+
+    pub(crate) async fn request_callback(
+        &self,
+        witness: SocketAddr,
+        ip: IpAddr,
+    ) -> CallbackOutcome {
+        let Some(pool) = &self.pool else { return CallbackOutcome::Unsupported };
+        pool.request_callback(witness, ip).await
     }
 
     pub(super) async fn replace_udp_socket(&self, socket: UdpSocket) {

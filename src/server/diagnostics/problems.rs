@@ -86,14 +86,6 @@ impl ProblemExchange {
         reports
     }
 
-    /// Returns whether the host lacks its address, which explains what looks like a blocked port.
-    fn has_lost_address(&self) -> bool {
-        self.own
-            .of_source(ProblemSource::Address)
-            .iter()
-            .any(|it| it.subject == AgentProblem::LOST_ADDRESS)
-    }
-
     /// Derives the problems of this agent's cluster membership from the state of several components.
     pub(crate) fn diagnose_cluster_state(&self) -> [(ProblemSource, Option<AgentProblem>); 2] {
         // The role's problem already describes `OtherCluster`.
@@ -125,7 +117,8 @@ impl ProblemExchange {
             if POLLS_WITHOUT_LEADER_MAX < polls_without_leader {
                 unreachable.extend(leader);
             }
-            if self.has_lost_address() {
+            // A lost address looks like a blocked port.
+            if self.members.is_address_missing() {
                 unreachable.clear();
             }
             self.own.set(ProblemSource::Gossip, describe_unreachable_members(&unreachable));

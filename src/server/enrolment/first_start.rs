@@ -18,7 +18,7 @@ use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::{ServerTrust, TcpDialer};
 use lictor_config::{Config, JoinTokenSource, SeedAddress};
 
-use crate::address::choice::AdvertisedAddress;
+use crate::address::InitialAddress;
 use crate::cluster::discovery::SeedDiscovery;
 use crate::enrolment::earlier_cluster::{check_for_earlier_cluster, forget_earlier_cluster};
 use crate::enrolment::token_check::check_token_matches_identity;
@@ -65,7 +65,7 @@ pub(crate) async fn enrol_at_first_start(
     let invitation = settings.join_token.as_ref().map(JoinTokenSource::read);
     let invitation = invitation.transpose().map_err(ServerError::Enrolment)?;
     let servers = invitation.as_ref().map_or(&[][..], |invitation| &invitation.servers);
-    let ip = AdvertisedAddress::resolve(config, servers, &*host.interfaces())?.ip;
+    let ip = InitialAddress::choose(config, servers, &*host.interfaces())?.ip;
     let mut credentials = load_or_create_key(path)?;
     let grant = match invitation {
         Some(invitation) => {

@@ -25,8 +25,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::address::AddressMonitor;
-use crate::address::choice::AdvertisedAddress;
+use crate::address::{AddressMonitor, AddressState, InitialAddress};
 use crate::api_backend::{MainLoopRequest, RunningAgentHandle};
 use crate::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::cluster::coordinates::CoordinateReporter;
@@ -59,11 +58,12 @@ use crate::{ServerError, certificates, debug_config};
 
 /// Starts an agent and reports that it is ready.
 pub(crate) async fn start(
-    LoadedConfig { config, outline, warnings, .. }: LoadedConfig,
+    LoadedConfig { mut config, outline, warnings, .. }: LoadedConfig,
     sources: ConfigSources,
     host: &dyn Host,
 ) -> Result<RunningAgent, ServerError> {
-    let (data_dir, identity) = lock_data_dir_and_load_identity(&config, host)?;
+    let (data_dir, identity, address) = lock_data_dir_and_load_identity(&config, host)?;
+    address.apply_to(&mut config);
     let tls = AgentTls::new(&config.tls, settings::server_cert_names(&config))?;
     config.dns_signing.check_keys()?;
     let sockets = host.bind_sockets(&config, &tls)?;
@@ -72,10 +72,10 @@ pub(crate) async fn start(
     let process =
         host.set_up_process(&config, &build_banner(&config, &identity, &http, &cluster))?;
     log_startup_warnings(&warnings, &sockets);
-    identity.advertised_explanation.iter().for_each(|text| tracing::info!("{text}"));
+    address.explanation.iter().for_each(|text| tracing::info!("{text}"));
     let prepared =
         PreparedAgent { config, sources, outline, identity, data_dir, sockets, tls, process };
-    let running = Box::pin(start_components(prepared, host)).await?;
+    let running = Box::pin(start_components(prepared, address.state, host)).await?;
     running.publish_config_notices(&[]);
     let RunningAgent { config, identity, .. } = &running;
     host.report_ready(config, &build_banner(config, identity, &http, &cluster));
@@ -98,6 +98,7 @@ struct PreparedAgent {
 /// catalog.
 async fn start_components(
     PreparedAgent { config, sources, outline, identity, data_dir, sockets, tls, process }: PreparedAgent,
+    address: AddressState,
     host: &dyn Host,
 ) -> Result<RunningAgent, ServerError> {
     let ProcessResources { log: log_level, metrics, files } = process;
@@ -111,6 +112,10 @@ async fn start_components(
         CatalogAccess::open(&config, &identity, data_dir, &rpc, host, &shutdown.http).await?;
     let backend = catalog.backend.clone();
     let identity = recover_node_id(identity, &config, &catalog.reader)?;
+    let identity = AgentIdentity {
+        is_withdrawn: address.is_withdrawn() && !catalog.is_only_voter(),
+        ..identity
+    };
     let dns =
         DnsServer::start(sockets.dns, &config, &identity.node, &catalog, &files, &mut rng).await?;
     let guard =
@@ -134,7 +139,7 @@ async fn start_components(
     if let Some(renewer) = renewer {
         group.0.spawn(in_current_sim_process(renewer.run_until_stopped(shutdown.http.clone())));
     }
-    let monitor = AddressMonitor::new(context, &cluster, &handle, host.interfaces());
+    let monitor = AddressMonitor::new(context, address, &cluster, &handle, host.interfaces());
     group.0.spawn(in_current_sim_process(monitor.run_until_stopped(shutdown.leader.clone())));
     statsd::spawn_statsd_senders(&config.statsd, &handle, group);
     let services = Arc::clone(&handle).build_api_services(
@@ -401,24 +406,23 @@ fn log_startup_warnings(config_warnings: &[String], sockets: &ServerSockets) {
 fn lock_data_dir_and_load_identity(
     config: &Config,
     host: &dyn Host,
-) -> Result<(Option<DataDir>, AgentIdentity), ServerError> {
+) -> Result<(Option<DataDir>, AgentIdentity, InitialAddress), ServerError> {
     let data_dir = config.data_dir.as_deref().map(DataDir::open).transpose()?;
     ConsulTakeover::find_pending_import(config)
         .map(|takeover| takeover.copy_id_tokens_and_keyrings())
         .transpose()?;
     let id =
         identity::load_or_create_node_id(config.node_id.as_deref(), config.data_dir.as_deref())?;
-    let address = AdvertisedAddress::resolve(config, &[], &*host.interfaces())?;
-    config.data_dir.iter().for_each(|path| address.persist(path));
+    let address = InitialAddress::choose(config, &[], &*host.interfaces())?;
     let identity = AgentIdentity {
         node: identity::resolve_node_name(config.node_name.as_ref())?,
         id: id.text,
         is_id_new: id.is_new,
         advertised: address.ip,
-        advertised_explanation: address.explanation,
+        is_withdrawn: address.state.is_withdrawn(),
         dns: Vec::new(),
     };
-    Ok((data_dir, identity))
+    Ok((data_dir, identity, address))
 }
 
 /// Restores the node ID from the catalog if the `node-id` file was lost. With a new ID, the catalog

@@ -37,8 +37,8 @@ pub(crate) struct AgentIdentity {
     /// Whether the UUID was generated during this startup.
     pub(crate) is_id_new: bool,
     pub(crate) advertised: IpAddr,
-    /// Why `advertised` was chosen, unless that is obvious.
-    pub(crate) advertised_explanation: Option<String>,
+    /// Whether the agent starts outside the pools and the catalog, because `advertised` may be lost.
+    pub(crate) is_withdrawn: bool,
     /// The addresses that the DNS server listens on.
     pub(crate) dns: Vec<SocketAddr>,
 }
@@ -94,6 +94,7 @@ pub(crate) fn build_agent_options(
     AgentOptions {
         node: identity.node.clone(),
         node_info: node_attributes(config, identity),
+        awaits_address: identity.is_withdrawn,
         datacenter: config.datacenter.clone(),
         data_dir: config.data_dir.clone(),
         script_policy: scripts,
@@ -192,6 +193,8 @@ pub(crate) fn build_lan_member(
     ];
     let allows = config.acl.enabled && config.acl.default_policy == DefaultPolicy::Allow;
     let tags = tags.into_iter().chain(allows.then(|| (MemberTags::ACLS_ALLOW, "1".to_owned())));
+    let tags =
+        tags.chain(identity.is_withdrawn.then(|| (MemberTags::ADDRESS_LOST, "1".to_owned())));
     let tags = tags.chain(raft_id.into_iter().flat_map(|id| {
         let text = |port: Option<u16>| port.unwrap_or(0).to_string();
         let expects = 1 < config.bootstrap_expect;
@@ -224,8 +227,12 @@ pub(crate) fn build_wan_member(
     member: &Member,
 ) -> Option<Member> {
     let port = sockets.wan_port().unwrap_or(0);
-    let server = member.to_wan_member()?;
-    Some(Member { address: advertised_wan_address(config, identity), port, ..server })
+    let mut server = member.to_wan_member()?;
+    let address = advertised_wan_address(config, identity);
+    if address != identity.advertised {
+        Arc::make_mut(&mut server.tags).set(MemberTags::ADDRESS_LOST, None);
+    }
+    Some(Member { address, port, ..server })
 }
 
 /// Returns the names that server certificates must contain.

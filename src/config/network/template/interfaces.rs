@@ -1,7 +1,9 @@
 //! Reads the host's network interfaces, addresses and default route from the kernel.
 
+use std::borrow::Cow;
+use std::collections::HashMap;
 use std::fmt::{self, Write};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
@@ -28,6 +30,27 @@ pub(super) struct InterfaceAddress {
     pub(super) flags: InterfaceFlags,
     /// The address and its prefix length.
     pub(super) net: IpNet,
+    pub(super) lifetime: AddressLifetime,
+}
+
+/// An address of an interface that is up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LocalAddress<'a> {
+    pub interface: &'a str,
+    pub ip: IpAddr,
+    pub has_carrier: bool,
+    pub lifetime: AddressLifetime,
+}
+
+/// Says whether an address is expected to last. IPv4 addresses are always stable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AddressLifetime {
+    #[default]
+    Stable,
+    /// The address is temporary (RFC 8981), or has not passed duplicate address detection.
+    Transient,
+    /// Its preferred lifetime has ended (RFC 4862 §5.5.4).
+    Deprecated,
 }
 
 /// The interface flags that Go reports, with Go's names and in Go's order.
@@ -44,27 +67,26 @@ impl NetworkInterfaces {
     #[must_use]
     pub fn read() -> Option<Self> {
         let entries = getifaddrs().ok()?;
+        // Only Linux has this table.
+        let table = fs_err::read_to_string("/proc/self/net/if_inet6").unwrap_or_default();
+        let lifetimes = parse_ipv6_lifetimes(&table);
         // The kernel lists all interfaces, then all IPv4 addresses, then all IPv6 addresses.
         // Regroup them by interface.
-        let mut names: Vec<Arc<str>> = Vec::new();
+        let mut positions: HashMap<Arc<str>, usize> = HashMap::new();
         let mut addresses = Vec::new();
         for entry in entries {
             // Strip the address label from names such as `eth0:1`.
-            let name = entry.interface_name.split(':').next().unwrap_or_default();
-            let index =
-                names.iter().position(|existing| **existing == *name).unwrap_or_else(|| {
-                    names.push(Arc::from(name));
-                    names.len() - 1
-                });
-            let Some(name) = names.get(index) else { continue };
+            let name: Arc<str> = entry.interface_name.split(':').next().unwrap_or_default().into();
+            let next = positions.len();
+            let position = *positions.entry(Arc::clone(&name)).or_insert(next);
             if let Some(net) = interface_network(&entry) {
-                let name = Arc::clone(name);
-                addresses.push((index, InterfaceAddress { name, flags: entry.flags, net }));
+                let lifetime = lifetimes.get(&(&*name, net.addr())).copied().unwrap_or_default();
+                let address = InterfaceAddress { name, flags: entry.flags, net, lifetime };
+                addresses.push((position, address));
             }
         }
-        addresses.sort_by_key(|(index, _)| *index);
-        let addresses =
-            addresses.into_iter().map(|(_, address)| address).take(INTERFACE_ADDRESSES_MAX);
+        addresses.sort_by_key(|(position, _)| *position);
+        let addresses = addresses.into_iter().map(|(_, address)| address);
         Some(Self {
             addresses: addresses.collect(),
             default_interface: default_route_interface().map(Arc::from),
@@ -74,7 +96,13 @@ impl NetworkInterfaces {
     /// Returns whether an interface that is up has this address.
     #[must_use]
     pub fn has(&self, ip: IpAddr) -> bool {
-        self.active_addresses().any(|(_, own)| own == ip)
+        self.find(ip).is_some()
+    }
+
+    /// If several interfaces have the address, this prefers one with a carrier.
+    #[must_use]
+    pub fn find(&self, ip: IpAddr) -> Option<LocalAddress<'_>> {
+        self.active_addresses().filter(|it| it.ip == ip).min_by_key(|it| !it.has_carrier)
     }
 
     /// Unlike [`Self::has`], this includes the interfaces that are down.
@@ -90,23 +118,46 @@ impl NetworkInterfaces {
         rest
     }
 
-    /// Returns the name and address of the interfaces that are up, in the order that templates see
-    /// them.
-    pub fn active_addresses(&self) -> impl Iterator<Item = (&str, IpAddr)> {
-        let active = self.addresses.iter().filter(|address| address.is_up());
-        active.map(|address| (&*address.name, address.net.addr()))
+    /// Returns the addresses of the interfaces that are up, in the order that templates see them.
+    pub fn active_addresses(&self) -> impl Iterator<Item = LocalAddress<'_>> {
+        self.addresses.iter().filter(|address| address.is_up()).map(|address| LocalAddress {
+            interface: &address.name,
+            ip: address.net.addr(),
+            has_carrier: address.flags.contains(InterfaceFlags::IFF_RUNNING),
+            lifetime: address.lifetime,
+        })
+    }
+
+    /// Returns the part that templates see.
+    pub(super) fn visible_to_templates(&self) -> Cow<'_, Self> {
+        match self.addresses.get(..INTERFACE_ADDRESSES_MAX) {
+            Some(first) => Cow::Owned(Self {
+                addresses: first.to_vec(),
+                default_interface: self.default_interface.clone(),
+            }),
+            None => Cow::Borrowed(self),
+        }
     }
 }
 
-/// Describes a simulated host by the names and addresses of its interfaces, which are all up.
-impl<'a> FromIterator<(&'a str, IpAddr)> for NetworkInterfaces {
-    fn from_iter<I: IntoIterator<Item = (&'a str, IpAddr)>>(interfaces: I) -> Self {
-        let addresses = interfaces.into_iter().map(|(name, ip)| InterfaceAddress {
-            name: name.into(),
-            flags: InterfaceFlags::IFF_UP,
-            net: ip.into(),
+/// Describes a simulated host.
+impl<'a> FromIterator<LocalAddress<'a>> for NetworkInterfaces {
+    fn from_iter<I: IntoIterator<Item = LocalAddress<'a>>>(addresses: I) -> Self {
+        let addresses = addresses.into_iter().map(|address| {
+            let mut flags = InterfaceFlags::IFF_UP;
+            flags.set(InterfaceFlags::IFF_RUNNING, address.has_carrier);
+            let name = address.interface.into();
+            InterfaceAddress { name, flags, net: address.ip.into(), lifetime: address.lifetime }
         });
         Self { addresses: addresses.collect(), default_interface: None }
+    }
+}
+
+impl<'a> LocalAddress<'a> {
+    /// Creates a stable address with a carrier.
+    #[must_use]
+    pub fn new(interface: &'a str, ip: IpAddr) -> Self {
+        Self { interface, ip, has_carrier: true, lifetime: AddressLifetime::Stable }
     }
 }
 
@@ -169,4 +220,56 @@ fn interface_network(entry: &Entry) -> Option<IpNet> {
 fn sockaddr_to_ip(address: &SockaddrStorage) -> Option<IpAddr> {
     let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
+}
+
+/// Parses the lines of `/proc/net/if_inet6`, and returns the lifetimes by interface and address.
+fn parse_ipv6_lifetimes(table: &str) -> HashMap<(&str, IpAddr), AddressLifetime> {
+    let rows = table.lines().filter_map(|line| {
+        let mut fields = line.split_whitespace();
+        let ip = Ipv6Addr::from_bits(u128::from_str_radix(fields.next()?, 16).ok()?);
+        let flags = u32::from_str_radix(fields.nth(3)?, 16).ok()?;
+        let lifetime = if flags & IFA_F_DEPRECATED != 0 {
+            AddressLifetime::Deprecated
+        } else if flags & (IFA_F_TEMPORARY | IFA_F_TENTATIVE) != 0 {
+            AddressLifetime::Transient
+        } else {
+            AddressLifetime::Stable
+        };
+        Some(((fields.next()?, ip.into()), lifetime))
+    });
+    rows.collect()
+}
+
+// The address flags of rtnetlink(7).
+const IFA_F_TEMPORARY: u32 = 0x01;
+const IFA_F_DEPRECATED: u32 = 0x20;
+const IFA_F_TENTATIVE: u32 = 0x40;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::network::template::render_template;
+
+    #[test]
+    fn kernel_flags_give_the_lifetime() {
+        let table = "fd000000000000000000000000000001 02 40 00 80     eth0
+            fd000000000000000000000000000002 02 40 00 01     eth0
+            fd000000000000000000000000000003 02 40 00 c0     eth0
+            fd000000000000000000000000000004 02 40 00 21     eth0";
+        let lifetimes = parse_ipv6_lifetimes(table);
+        let found =
+            [1, 2, 3, 4].map(|it| lifetimes[&("eth0", [0xfd00, 0, 0, 0, 0, 0, 0, it].into())]);
+        assert_eq!(format!("{found:?}"), "[Stable, Transient, Transient, Deprecated]");
+    }
+
+    #[test]
+    fn only_templates_are_limited_to_the_first_addresses() {
+        let ips =
+            (0..=u32::try_from(INTERFACE_ADDRESSES_MAX).unwrap()).map(|it| IpAddr::V4(it.into()));
+        let interfaces: NetworkInterfaces =
+            ips.clone().map(|it| LocalAddress::new("eth0", it)).collect();
+        assert!(interfaces.has(ips.last().unwrap()));
+        let count = render_template("{{ GetAllInterfaces | len }}", &interfaces);
+        assert_eq!(count, Ok(INTERFACE_ADDRESSES_MAX.to_string()));
+    }
 }

@@ -44,7 +44,7 @@ mod math;
 
 use lictor_base::model::limits::TEMPLATE_BYTES_MAX;
 
-pub use self::interfaces::NetworkInterfaces;
+pub use self::interfaces::{AddressLifetime, LocalAddress, NetworkInterfaces};
 
 pub(crate) fn is_template(text: &str) -> bool {
     text.contains("{{")
@@ -65,7 +65,7 @@ pub(crate) fn render_template(
         ));
     }
     let nodes = parser::parse_template(lexer::tokenize(text)?)?;
-    eval::evaluate(&nodes, interfaces)
+    eval::evaluate(&nodes, &interfaces.visible_to_templates())
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use fs_err as fs;
 use lictor_base::model::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_DEPTH_MAX};
 use nix::net::if_::InterfaceFlags;
 
-use crate::network::template::interfaces::{FLAG_NAMES, InterfaceAddress};
+use crate::network::template::interfaces::{AddressLifetime, FLAG_NAMES, InterfaceAddress};
 use crate::network::template::{NetworkInterfaces, render_template};
 
 /// Parses interfaces from lines such as `interface eth0 up|broadcast 10.0.0.5/24 …` and
@@ -33,6 +33,7 @@ pub(crate) fn parse_interfaces(text: &str) -> NetworkInterfaces {
                     name: Arc::clone(&name),
                     flags,
                     net: net.parse().unwrap(),
+                    lifetime: AddressLifetime::Stable,
                 }));
             }
             ["default", name] => interfaces.default_interface = Some(Arc::from(*name)),

@@ -4,10 +4,17 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use lictor_config::NetworkInterfaces;
+use lictor_config::{LocalAddress, NetworkInterfaces};
 
 use crate::address::interfaces::HostInterfaces;
-use crate::sim::network::SimHost;
+use crate::sim::network::{SimHost, SimNetwork};
+
+impl SimNetwork {
+    /// Puts `ip` on another interface than the first of the host that gets it.
+    pub(in crate::sim) fn use_second_interface(&self, ip: IpAddr) {
+        self.shared.lock().second_interfaces.insert(ip);
+    }
+}
 
 impl SimHost {
     pub(crate) fn ip(&self) -> IpAddr {
@@ -34,7 +41,12 @@ fn move_sockets<T>(sockets: &mut BTreeMap<SocketAddr, T>, [old, new]: [IpAddr; 2
 
 impl HostInterfaces for SimHost {
     fn read(&self) -> Option<NetworkInterfaces> {
-        Some([("eth0", self.ip())].into_iter().collect())
+        let is_second = self.shared.lock().second_interfaces.contains(&self.ip());
+        Some(
+            [LocalAddress::new(if is_second { "eth1" } else { "eth0" }, self.ip())]
+                .into_iter()
+                .collect(),
+        )
     }
 
     fn watch(&self) -> BoxStream<'static, ()> {

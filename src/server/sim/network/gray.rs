@@ -11,6 +11,8 @@ pub(super) struct GrayFaults {
     /// The additional one-way latency of each slow host.
     lags: BTreeMap<IpAddr, Duration>,
     lossy: BTreeSet<IpAddr>,
+    /// The hosts whose gossip port receives nothing, although they can open connections.
+    behind_nat: BTreeSet<IpAddr>,
     /// Has each pair of hosts in both orders.
     firewalls: BTreeMap<(IpAddr, IpAddr), FirewallRule>,
 }
@@ -33,6 +35,10 @@ impl SimNetwork {
 
     pub(in crate::sim) fn make_lossy(&self, host: IpAddr) {
         self.shared.lock().gray.lossy.insert(host);
+    }
+
+    pub(in crate::sim) fn put_behind_nat(&self, host: IpAddr) {
+        self.shared.lock().gray.behind_nat.insert(host);
     }
 
     pub(in crate::sim) fn add_firewall(&self, rule: FirewallRule, [one, other]: [IpAddr; 2]) {
@@ -59,7 +65,8 @@ impl NetworkState {
             FirewallRule::DropRpc => !is_gossip,
         });
         let is_lossy = [from, to].iter().any(|it| self.gray.lossy.contains(&it.ip()));
-        let is_lost = is_blocked || (is_lossy && self.rng.u8(..100) < LOSS_PERCENT);
+        let is_hidden = to.port() == GOSSIP_PORT && self.gray.behind_nat.contains(&to.ip());
+        let is_lost = is_blocked || is_hidden || (is_lossy && self.rng.u8(..100) < LOSS_PERCENT);
         !is_lost && self.is_link_up(from.ip(), to.ip())
     }
 

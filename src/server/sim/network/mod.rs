@@ -64,6 +64,8 @@ struct NetworkState {
     link: SharedLink,
     /// Hosts that neither send nor receive until a process starts on them.
     powered_off: BTreeSet<IpAddr>,
+    /// The addresses that a host has on `eth1` instead of `eth0`.
+    second_interfaces: BTreeSet<IpAddr>,
     /// All packets are dropped until this time.
     outage_until: Option<Instant>,
     /// Maximum one-way latency.
@@ -120,6 +122,7 @@ impl SimNetwork {
             gray: GrayFaults::default(),
             link: SharedLink::default(),
             powered_off: BTreeSet::new(),
+            second_interfaces: BTreeSet::new(),
             outage_until: None,
             delay_max: DELAY_MIN,
             in_flight: BTreeMap::new(),

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use lictor_base::model::report::agent_problem::{AgentProblem, ProblemSeverity};
 use serde_json::json;
 
+use crate::sim::agents::file_service_name;
 use crate::sim::convergence::resolve_addresses;
 use crate::sim::process::AgentHandle;
 use crate::sim::site::Protection;
@@ -95,6 +96,92 @@ async fn lone_server_without_a_replacement_only_reports_the_loss() {
     assert_eq!(loss.unwrap().severity, ProblemSeverity::Critical);
     assert!(!cluster.servers.reader(1).load().node("n1").unwrap().is_marked_failed());
     send(&server, "PUT kv/a", json!(1)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn agent_changes_interfaces_only_after_a_callback() {
+    let cluster = TestCluster::start(1, Protection::None).await;
+    let second = renumbered(cluster.agents.ip(1));
+    cluster.servers.net.use_second_interface(second);
+    cluster.servers.net.put_behind_nat(second);
+    let agent = cluster.agent(1);
+    register_and_renumber(&agent).await;
+    wait(16).await;
+    assert_eq!(addresses(&cluster, &agent).await, [] as [IpAddr; 0]);
+    assert!(problems(&agent).iter().any(|it| it.cause.contains("no other agent reaches")));
+    cluster.servers.net.heal();
+    wait(20).await;
+    assert_eq!(addresses(&cluster, &agent).await, [second]);
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn restart_advertises_neither_a_lost_literal_nor_an_unreachable_address() {
+    for (is_literal, has_left) in [(true, true), (true, false), (false, true), (false, false)] {
+        let cluster = TestCluster::start(1, Protection::None).await;
+        let old = cluster.agents.ip(1);
+        let mut site = cluster.servers.site();
+        site.common_config +=
+            &if is_literal { format!(r#" advertise_addr = "{old}" "#) } else { String::new() };
+        cluster.servers.set_site(site);
+        cluster.agents.kill(1);
+        cluster.agents.start(1).unwrap().wait_for_startup().await;
+        wait(3).await;
+        if has_left {
+            cluster.agents.process(1).unwrap().interrupt.cancel();
+            wait(5).await;
+        }
+        cluster.agents.kill(1);
+        cluster.agents.assign_new_ip(1);
+        let new = cluster.agents.ip(1);
+        cluster.servers.net.use_second_interface(new);
+        cluster.servers.net.put_behind_nat(new);
+        cluster.agents.start(1).unwrap();
+        let resolve = async || resolve_addresses(&cluster.agent(2), &file_service_name(1)).await;
+        for second in 0..40 {
+            // Without a leave, the node has to fail first.
+            let is_stale = |ip: &IpAddr| *ip == old && !has_left && second < 12;
+            let found = resolve().await.unwrap();
+            assert!(
+                found.iter().all(is_stale),
+                "{found:?} after {second} s, {is_literal} {has_left}"
+            );
+            wait(1).await;
+        }
+        let summary = get(&cluster.server(), "internal/ui/overview").await.json().to_string();
+        assert!(
+            summary.contains("lost its advertised address") && !summary.contains("open port"),
+            "{summary}"
+        );
+        cluster.servers.net.heal();
+        if is_literal {
+            cluster.agent(1).control.machine.host.change_address(old);
+        }
+        wait(25).await;
+        assert_eq!(Vec::from_iter(resolve().await.unwrap()), [if is_literal { old } else { new }]);
+        assert_eq!(problems(&cluster.agent(1)), []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn join_on_one_server_repairs_a_renumbered_site() {
+    let cluster = TestCluster::start(3, Protection::None).await;
+    cluster.agents.numbers().for_each(|number| cluster.agents.kill(number));
+    let servers = [1, 2, 3].map(|number| cluster.servers.server(number).unwrap().handle);
+    // The host names keep their old addresses.
+    let hosts = servers.each_ref().map(|it| &it.control.machine.host);
+    hosts.iter().for_each(|host| host.change_address(renumbered(host.ip())));
+    wait(15).await;
+    assert!(problems(&servers[0]).iter().any(|it| it.to_string().contains("`lictor join`")));
+    for host in &hosts[1..] {
+        send(&servers[0], &format!("PUT agent/join/{}", host.ip()), json!(null)).await;
+    }
+    wait(20).await;
+    for server in &servers {
+        assert_eq!(server.agent.members()[0].address, server.control.machine.host.ip());
+        send(server, "PUT kv/a", json!(1)).await;
+    }
 }
 
 /// Checks that the agent moves to a new address and back, each within ten seconds.

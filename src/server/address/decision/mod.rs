@@ -1,0 +1,357 @@
+//! Decides where the agent is advertised, without I/O.
+//!
+//! | the advertised address | the agent |
+//! |---|---|
+//! | was never on this host, or returns within [`SETTLING_TIME`] | does nothing |
+//! | is gone, or has no carrier while a server responds but cannot reach it | moves, or withdraws |
+//! | is deprecated, or has replaced one on the original interface | moves if it can, and else stays |
+//!
+//! The original interface comes first. Any other one needs a callback from another agent.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use lictor_cluster::gossip::CallbackOutcome;
+use lictor_config::{AddressLifetime, AddressRule, LocalAddress};
+
+use crate::address::choice::{AddressChoice, AddressHistory, Origin};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AddressState {
+    advertised: IpAddr,
+    /// `None` while the address is not one of this host's, as behind NAT.
+    origin: Option<Origin>,
+    /// The addresses on the original interface that the agent has had to leave, the first one first.
+    earlier: Vec<IpAddr>,
+    status: Status,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Status {
+    Sound,
+    /// The address has no carrier, but another agent has reached it, as on a bridge without ports.
+    Routed,
+    /// The address works, but a better one has existed since this time.
+    Superseded(Duration),
+    /// The address has been gone, or has had no carrier, since this time.
+    Doubtful(Duration),
+    /// The address is lost, but the only voter cannot withdraw.
+    Stranded,
+    Withdrawn,
+    /// The agent has started on another interface, and stays withdrawn until a callback succeeds.
+    Unverified,
+}
+
+/// The input of a decision.
+#[derive(Clone, Copy)]
+pub(super) struct Observation<'a> {
+    pub(super) choice: AddressChoice<'a>,
+    pub(super) is_only_voter: bool,
+    /// Whether the agent knows or seeks an agent on another machine.
+    pub(super) has_peers: bool,
+    /// The time since any fixed instant.
+    pub(super) now: Duration,
+    pub(super) results: &'a ProbeResults,
+}
+
+/// A request for the caller. It adds the result to [`ProbeResults`], and asks for the decision again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Probe {
+    /// Moves the sockets, if they are bound to a specific address.
+    Listen(IpAddr),
+    /// Connects to another agent from this address.
+    Connect(IpAddr),
+    /// Asks other agents to connect to this address.
+    Callback(IpAddr),
+}
+
+/// The results for one decision.
+#[derive(Default)]
+pub(super) struct ProbeResults {
+    pub(super) listens: Vec<(IpAddr, Result<(), String>)>,
+    pub(super) connects: Vec<(IpAddr, bool)>,
+    pub(super) callbacks: Vec<(IpAddr, CallbackOutcome)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Stay,
+    /// Ends a withdrawal, at the same address.
+    Resume,
+    Move(IpAddr),
+    /// Reports the loss, and withdraws if [`AddressState::is_withdrawn`].
+    Fail(Obstacle),
+}
+
+/// The reason why an agent does not move away from a lost address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Literal,
+    Disabled,
+    NoReplacement,
+    /// No other agent responds to this replacement.
+    Isolated(IpAddr),
+    /// Another agent responds, but cannot reach this replacement.
+    Unreached(IpAddr),
+    /// The sockets cannot move, for this reason.
+    Unbound(String),
+}
+
+impl AddressState {
+    /// Returns the state of an agent that starts with the address `advertised`.
+    pub(super) fn new(
+        advertised: IpAddr,
+        choice: AddressChoice<'_>,
+        history: AddressHistory,
+    ) -> Self {
+        let AddressHistory { origin, latest } = history;
+        let mut state = Self { advertised, origin, earlier: Vec::new(), status: Status::Sound };
+        let own = choice.interfaces.find(advertised);
+        if let Some(origin) = &state.origin {
+            state.status = match own {
+                Some(own) if !origin.includes(&own) && latest != Some(advertised) => {
+                    Status::Unverified
+                }
+                Some(own) if own.has_carrier => Status::Sound,
+                Some(_) | None => Status::Withdrawn,
+            };
+        }
+        state.update_origin(own);
+        state
+    }
+
+    /// Returns what the agent has to do, or the probe whose result is needed first.
+    pub(super) fn decide(&mut self, host: Observation<'_>) -> Result<Action, Probe> {
+        let own = host.choice.interfaces.find(self.advertised);
+        self.update_origin(own);
+        let Some(origin) = self.origin.clone() else { return Ok(Action::Stay) };
+        let has_carrier = own.is_some_and(|it| it.has_carrier);
+        match (self.status, own) {
+            (Status::Withdrawn | Status::Unverified, _) if host.is_only_voter => {
+                Ok(self.stay(own.map_or(Status::Doubtful(host.now), |_| Status::Sound)))
+            }
+            (Status::Withdrawn, _) if has_carrier => Ok(self.stay(Status::Sound)),
+            (Status::Withdrawn | Status::Unverified, _) => self.replace(host, &origin),
+            (_, Some(own)) if has_carrier || host.is_only_voter => self.improve(host, &origin, own),
+            (Status::Routed, Some(_)) => Ok(Action::Stay),
+            (Status::Doubtful(since), _) if host.now < since + SETTLING_TIME => Ok(Action::Stay),
+            (Status::Doubtful(_) | Status::Stranded, _) => self.replace(host, &origin),
+            (Status::Sound | Status::Routed | Status::Superseded(_), _) => {
+                Ok(self.stay(Status::Doubtful(host.now)))
+            }
+        }
+    }
+
+    pub(super) fn advertised(&self) -> IpAddr {
+        self.advertised
+    }
+
+    pub(super) fn origin(&self) -> Option<&Origin> {
+        self.origin.as_ref()
+    }
+
+    /// Returns what the next start should know, or `None` if the previous record still applies.
+    pub(super) fn history(&self, choice: AddressChoice<'_>) -> Option<AddressHistory> {
+        if self.origin.is_none() {
+            return Some(AddressHistory::default());
+        }
+        let own = choice.interfaces.find(self.advertised)?;
+        (self.is_working() && choice.is_worth_remembering(&own))
+            .then(|| AddressHistory { origin: self.origin.clone(), latest: Some(own.ip) })
+    }
+
+    /// Returns the first address that the agent has left since its start, unless it has returned.
+    pub(super) fn first_address(&self) -> Option<IpAddr> {
+        self.earlier.first().copied()
+    }
+
+    /// Returns whether the other agents must get no sign of life.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        matches!(self.status, Status::Withdrawn | Status::Unverified)
+    }
+
+    pub(super) fn is_working(&self) -> bool {
+        matches!(self.status, Status::Sound | Status::Routed | Status::Superseded(_))
+    }
+
+    /// Returns whether only a change of the interfaces can lead to another action.
+    pub(super) fn is_settled(&self) -> bool {
+        matches!(self.status, Status::Sound | Status::Routed)
+    }
+
+    /// The origin follows its address to another interface, and its interface to another address.
+    fn update_origin(&mut self, own: Option<LocalAddress<'_>>) {
+        if let Some(own) = own.filter(|own| self.origin.as_ref().is_none_or(|it| it.includes(own)))
+        {
+            self.origin = Some(Origin { address: own.ip, interface: own.interface.to_owned() });
+        }
+    }
+
+    /// Leaves an address that still works, if a better one has settled.
+    fn improve(
+        &mut self,
+        host: Observation<'_>,
+        origin: &Origin,
+        own: LocalAddress<'_>,
+    ) -> Result<Action, Probe> {
+        let Some(better) = self.find_better(host.choice, origin, own) else {
+            return Ok(self.stay(Status::Sound));
+        };
+        match self.status {
+            Status::Superseded(since) if host.now < since + SETTLING_TIME => Ok(Action::Stay),
+            // The sockets move last, because the old address is in use.
+            Status::Superseded(_) if host.connects(better)? && host.listen(better)?.is_ok() => {
+                Ok(self.move_to(better))
+            }
+            _ => Ok(self.stay(Status::Superseded(host.now))),
+        }
+    }
+
+    fn find_better(
+        &self,
+        choice: AddressChoice<'_>,
+        origin: &Origin,
+        own: LocalAddress<'_>,
+    ) -> Option<IpAddr> {
+        let is_deprecated = own.lifetime == AddressLifetime::Deprecated;
+        let needs_any = is_deprecated || !origin.includes(&own);
+        if !needs_any && self.earlier.is_empty() {
+            return None;
+        }
+        let mut stable = choice.replacements(self.advertised);
+        stable.retain(|it| {
+            it.lifetime == AddressLifetime::Stable && (needs_any || self.earlier.contains(&it.ip))
+        });
+        self.select(choice, &stable, |it| origin.includes(it)).or_else(|| {
+            self.select(choice, &stable, |it| is_deprecated && it.interface == own.interface)
+        })
+    }
+
+    /// Tries the original interface, then whether the address works after all, then other interfaces.
+    fn replace(&mut self, host: Observation<'_>, origin: &Origin) -> Result<Action, Probe> {
+        let replacements = host.choice.replacements(self.advertised);
+        let mut obstacle = None;
+        if let Some(ip) = self.select(host.choice, &replacements, |it| origin.includes(it)) {
+            // Listen first. If all servers have new addresses, each waits until it reaches another.
+            obstacle = match host.listen(ip)? {
+                Err(error) => Some(Obstacle::Unbound(error)),
+                Ok(()) if host.connects(ip)? => return Ok(self.move_to(ip)),
+                Ok(()) => Some(Obstacle::Isolated(ip)),
+            };
+        }
+        let own = host.choice.interfaces.find(self.advertised);
+        let is_in_doubt = matches!(self.status, Status::Doubtful(_));
+        // A callback to an address that has just gone would only delay the withdrawal.
+        if own.is_some() || !is_in_doubt {
+            match host.verify(self.advertised)? {
+                Ok(()) => return Ok(self.confirm(own)),
+                // The whole network may be down, and a withdrawal would outlast that.
+                Err(Obstacle::Isolated(_)) if is_in_doubt => return Ok(Action::Stay),
+                Err(reason) if self.status == Status::Unverified => {
+                    obstacle = obstacle.or(Some(reason))
+                }
+                Err(_) => {}
+            }
+        }
+        if let Some(ip) = self.select(host.choice, &replacements, |it| !origin.includes(it)) {
+            let is_alone = !host.has_peers && self.status != Status::Unverified;
+            match if is_alone {
+                host.listen(ip)?.map_err(Obstacle::Unbound)
+            } else {
+                host.verify(ip)?
+            } {
+                Ok(()) => return Ok(self.move_to(ip)),
+                Err(reason) => obstacle = obstacle.or(Some(reason)),
+            }
+        }
+        if !self.is_withdrawn() {
+            self.status = if host.is_only_voter { Status::Stranded } else { Status::Withdrawn };
+        }
+        Ok(Action::Fail(obstacle.unwrap_or(match host.choice.config.address_rule() {
+            AddressRule::Literal(_) => Obstacle::Literal,
+            _ if !host.choice.config.settings.follow_address_changes => Obstacle::Disabled,
+            AddressRule::Automatic | AddressRule::Template(_) => Obstacle::NoReplacement,
+        })))
+    }
+
+    fn select(
+        &self,
+        choice: AddressChoice<'_>,
+        addresses: &[LocalAddress<'_>],
+        is_eligible: impl Fn(&LocalAddress<'_>) -> bool,
+    ) -> Option<IpAddr> {
+        let known = self.earlier.iter().copied().chain(self.origin.iter().map(|it| it.address));
+        choice.select(addresses.iter().copied().filter(is_eligible).collect(), known)
+    }
+
+    /// Records that another agent has reached the advertised address.
+    fn confirm(&mut self, own: Option<LocalAddress<'_>>) -> Action {
+        if own.is_none() {
+            self.origin = None;
+            self.earlier.clear();
+        }
+        let lacks_carrier = own.is_some_and(|it| !it.has_carrier);
+        self.stay(if lacks_carrier { Status::Routed } else { Status::Sound })
+    }
+
+    fn stay(&mut self, status: Status) -> Action {
+        let action = if self.is_withdrawn() { Action::Resume } else { Action::Stay };
+        self.status = status;
+        action
+    }
+
+    fn move_to(&mut self, ip: IpAddr) -> Action {
+        let left = std::mem::replace(&mut self.advertised, ip);
+        if let Some(position) = self.earlier.iter().position(|it| *it == ip) {
+            self.earlier.truncate(position);
+        } else if self.origin.as_ref().is_some_and(|it| it.address == left) {
+            self.earlier.truncate(EARLIER_ADDRESSES_MAX - 1);
+            self.earlier.push(left);
+        }
+        self.status = Status::Sound;
+        Action::Move(ip)
+    }
+}
+
+impl Observation<'_> {
+    fn listen(&self, ip: IpAddr) -> Result<Result<(), String>, Probe> {
+        find_result(&self.results.listens, ip).ok_or(Probe::Listen(ip))
+    }
+
+    /// Returns whether an address on a familiar interface reaches the cluster, or need not.
+    fn connects(&self, ip: IpAddr) -> Result<bool, Probe> {
+        if self.is_only_voter || !self.has_peers {
+            return Ok(true);
+        }
+        find_result(&self.results.connects, ip).ok_or(Probe::Connect(ip))
+    }
+
+    /// Tests whether another agent reaches this one at `ip`. Older agents only accept a connection.
+    fn verify(&self, ip: IpAddr) -> Result<Result<(), Obstacle>, Probe> {
+        if let Err(error) = self.listen(ip)? {
+            return Ok(Err(Obstacle::Unbound(error)));
+        }
+        let is_reached =
+            match find_result(&self.results.callbacks, ip).ok_or(Probe::Callback(ip))? {
+                CallbackOutcome::Unanswered => return Ok(Err(Obstacle::Isolated(ip))),
+                CallbackOutcome::Unsupported => {
+                    find_result(&self.results.connects, ip).ok_or(Probe::Connect(ip))?
+                }
+                CallbackOutcome::Unreached => false,
+                CallbackOutcome::Reached => true,
+            };
+        Ok(if is_reached { Ok(()) } else { Err(Obstacle::Unreached(ip)) })
+    }
+}
+
+fn find_result<T: Clone>(results: &[(IpAddr, T)], ip: IpAddr) -> Option<T> {
+    results.iter().find(|(probed, _)| *probed == ip).map(|(_, result)| result.clone())
+}
+
+/// A DHCP client or a network manager may remove an address and add it again.
+pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(5);
+
+pub(super) const EARLIER_ADDRESSES_MAX: usize = 8;
+
+#[cfg(test)]
+mod tests;

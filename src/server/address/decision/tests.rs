@@ -1,0 +1,417 @@
+//! Runs every short sequence of events on a machine with two interfaces against the decision.
+//!
+//! Sequences that lead to the same state continue as one, so millions of them take seconds.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use lictor_config::{Config, NetworkInterfaces};
+
+use super::*;
+use crate::address::choice::tests::{ANY_ADDRESS, load_config};
+
+#[test]
+fn invariants_hold_after_three_events() {
+    enumerate_all(3);
+}
+
+#[test]
+#[ignore = "slow"]
+fn invariants_hold_after_five_events() {
+    enumerate_all(5);
+}
+
+#[test]
+fn address_that_others_reach_needs_neither_a_carrier_nor_an_interface() {
+    let setup = Setup::new(Role::Member, Rule::Literal);
+    for event in [Event::Carrier(0), Event::Address(0)] {
+        let mut world = World::new(&setup);
+        world.machine.is_routed = true;
+        for event in [event, Event::Restart] {
+            world.apply(event, &setup).unwrap();
+            world.wait(SETTLED, &setup).unwrap();
+            assert!(world.agent.as_ref().is_some_and(AddressState::is_settled), "{world:?}");
+        }
+    }
+}
+
+#[test]
+fn agent_moves_without_a_callback_among_older_agents() {
+    let setup = Setup::new(Role::MemberAmongOlder, Rule::Automatic);
+    let mut world = World::new(&setup);
+    for event in [Event::Nat(1), Event::Link(0)] {
+        world.apply(event, &setup).unwrap();
+    }
+    world.wait(SETTLED, &setup).unwrap();
+    assert_eq!(world.advertised(), Some(SECOND));
+}
+
+fn enumerate_all(length: usize) {
+    let mut violations = Vec::new();
+    for role in [Role::Member, Role::MemberAmongOlder, Role::LoneServer, Role::Alone] {
+        for rule in [Rule::Automatic, Rule::Template, Rule::Literal, Rule::BehindNat] {
+            let found = enumerate(&Setup::new(role, rule), length);
+            violations.extend(found.into_iter().map(|it| format!("{role:?}, {rule:?}: {it:?}")));
+        }
+    }
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+}
+
+/// Returns each violated invariant, with the number of its sequences and the shortest one.
+fn enumerate(setup: &Setup, length: usize) -> BTreeMap<&'static str, (u64, String)> {
+    let mut violations = BTreeMap::new();
+    let mut level = vec![(World::new(setup), 1, String::new())];
+    let (mut verdicts, mut sequences) = (BTreeMap::new(), 0);
+    for _ in 0..length {
+        let mut next = BTreeMap::new();
+        for ((before, count, path), event) in
+            level.iter().flat_map(|it| EVENTS.map(|event| (it, event)))
+        {
+            let mut world = before.clone();
+            let mut result = world.apply(event, setup);
+            // The next event comes either before or after the agent has reacted.
+            for (pause, mark) in [(SHORT_PAUSE, ","), (SETTLED, ";")] {
+                result = result.and_then(|()| world.wait(pause, setup));
+                let (key, path) = (format!("{world:?}"), format!("{path}{event:?}{mark} "));
+                let check = || world.clone().check_final_state(setup);
+                sequences += count;
+                match result.and_then(|()| *verdicts.entry(key.clone()).or_insert_with(check)) {
+                    Ok(()) => next.entry(key).or_insert((world.clone(), 0, path)).1 += count,
+                    Err(violation) => violations.entry(violation).or_insert((0, path)).0 += count,
+                }
+            }
+        }
+        level = next.into_values().collect();
+    }
+    println!(
+        "{:?}, {:?}: {sequences} sequences, {} states",
+        setup.role,
+        setup.rule,
+        verdicts.len()
+    );
+    violations
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// A client agent, or one of several servers. The decision treats them alike.
+    Member,
+    /// The same, but no other agent supports callbacks.
+    MemberAmongOlder,
+    /// The only server, with client agents.
+    LoneServer,
+    /// The only server, without other agents.
+    Alone,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rule {
+    Automatic,
+    /// Prefers the addresses in the order of [`ADDRESSES`].
+    Template,
+    Literal,
+    BehindNat,
+}
+
+struct Setup {
+    role: Role,
+    rule: Rule,
+    config: Config,
+}
+
+/// Each event but the restart toggles a property of the address or interface with this index.
+#[derive(Clone, Copy, Debug)]
+enum Event {
+    Address(usize),
+    Deprecation(usize),
+    Link(usize),
+    Carrier(usize),
+    Nat(usize),
+    Restart,
+}
+
+#[derive(Clone, Debug)]
+struct Machine {
+    has_address: [bool; 3],
+    is_deprecated: [bool; 3],
+    is_up: [bool; 2],
+    has_carrier: [bool; 2],
+    /// Whether the interface only opens connections.
+    is_behind_nat: [bool; 2],
+    /// Whether [`FIRST`] is reachable in any case.
+    is_routed: bool,
+}
+
+#[derive(Clone, Debug)]
+struct World {
+    machine: Machine,
+    /// `None` if its start has failed. It then tries again after each event.
+    agent: Option<AddressState>,
+    data_dir: AddressHistory,
+    /// The agent's address on `eth0` as of its start.
+    original: IpAddr,
+    has_advertised_second: bool,
+    reports_loss: bool,
+}
+
+type Verdict = Result<(), &'static str>;
+
+impl Setup {
+    fn new(role: Role, rule: Rule) -> Self {
+        let config = load_config(&match rule {
+            Rule::Automatic => String::new(),
+            Rule::Template => ANY_ADDRESS.to_owned(),
+            Rule::Literal => format!("advertise_addr = \"{FIRST}\""),
+            Rule::BehindNat => format!("advertise_addr = \"{PUBLIC}\""),
+        });
+        Self { role, rule, config }
+    }
+
+    fn is_only_voter(&self) -> bool {
+        matches!(self.role, Role::LoneServer | Role::Alone)
+    }
+}
+
+impl Machine {
+    /// Returns the addresses of the interfaces that are up, each with its interface's index.
+    fn addresses(&self) -> impl Iterator<Item = (LocalAddress<'static>, usize)> {
+        let present = (0..3).filter(|it| self.has_address[*it] && self.is_up[ADDRESSES[*it].1]);
+        present.map(|index| {
+            let (ip, link) = ADDRESSES[index];
+            let lifetime = if self.is_deprecated[index] {
+                AddressLifetime::Deprecated
+            } else {
+                AddressLifetime::Stable
+            };
+            let interface = ["eth0", "eth1"][link];
+            (LocalAddress { interface, ip, has_carrier: self.has_carrier[link], lifetime }, link)
+        })
+    }
+
+    fn connected(&self) -> impl Iterator<Item = (LocalAddress<'static>, usize)> {
+        self.addresses().filter(|(it, _)| it.has_carrier)
+    }
+
+    /// Returns the stable addresses with a carrier on `eth0`.
+    fn good_addresses(&self) -> Vec<IpAddr> {
+        let good = self
+            .connected()
+            .filter(|(it, link)| *link == 0 && it.lifetime == AddressLifetime::Stable);
+        good.map(|(it, _)| it.ip).collect()
+    }
+
+    fn is_reachable_at(&self, ip: IpAddr) -> bool {
+        (self.is_routed && ip == FIRST)
+            || self.connected().any(|(it, link)| it.ip == ip && !self.is_behind_nat[link])
+    }
+
+    /// Returns the interfaces, and the source address of the route to the servers.
+    fn observe(&self, setup: &Setup) -> (NetworkInterfaces, Vec<IpAddr>) {
+        let source =
+            self.addresses().min_by_key(|(_, link)| *link).filter(|_| !setup.is_only_voter());
+        (self.addresses().map(|(it, _)| it).collect(), Vec::from_iter(source.map(|(it, _)| it.ip)))
+    }
+
+    fn run_probe(&self, probe: Probe, role: Role, results: &mut ProbeResults) {
+        match probe {
+            Probe::Listen(ip) => results.listens.push((ip, Ok(()))),
+            Probe::Connect(ip) => {
+                results.connects.push((ip, self.connected().any(|(it, _)| it.ip == ip)))
+            }
+            Probe::Callback(ip) => {
+                let outcome = match role {
+                    _ if role == Role::Alone || self.connected().next().is_none() => {
+                        CallbackOutcome::Unanswered
+                    }
+                    Role::MemberAmongOlder => CallbackOutcome::Unsupported,
+                    _ if self.is_reachable_at(ip) => CallbackOutcome::Reached,
+                    _ => CallbackOutcome::Unreached,
+                };
+                results.callbacks.push((ip, outcome));
+            }
+        }
+    }
+}
+
+impl World {
+    fn new(setup: &Setup) -> Self {
+        let machine = Machine {
+            has_address: [true, true, false],
+            is_deprecated: [false; 3],
+            is_up: [true; 2],
+            has_carrier: [true; 2],
+            is_behind_nat: [false; 2],
+            is_routed: false,
+        };
+        let data_dir = AddressHistory { origin: None, latest: Some(FIRST) };
+        let mut world = Self {
+            machine,
+            agent: None,
+            data_dir,
+            original: FIRST,
+            has_advertised_second: false,
+            reports_loss: false,
+        };
+        world.apply(Event::Restart, setup).unwrap();
+        world
+    }
+
+    /// Returns the address that is in DNS.
+    fn advertised(&self) -> Option<IpAddr> {
+        self.agent.as_ref().filter(|it| !it.is_withdrawn()).map(AddressState::advertised)
+    }
+
+    fn apply(&mut self, event: Event, setup: &Setup) -> Verdict {
+        let before = self.advertised();
+        let machine = &mut self.machine;
+        match event {
+            Event::Address(index) => machine.has_address[index] ^= true,
+            Event::Deprecation(index) => machine.is_deprecated[index] ^= true,
+            Event::Link(index) => machine.is_up[index] ^= true,
+            Event::Carrier(index) => machine.has_carrier[index] ^= true,
+            Event::Nat(index) => machine.is_behind_nat[index] ^= true,
+            Event::Restart => self.agent = None,
+        }
+        if self.agent.is_none() {
+            self.agent = self.start(setup);
+            self.check_change(before, setup)?;
+            let origin = self.agent.as_ref().and_then(AddressState::origin);
+            self.original = origin.map_or(self.original, |it| it.address);
+        }
+        self.decide(setup)
+    }
+
+    fn start(&self, setup: &Setup) -> Option<AddressState> {
+        let (interfaces, sources) = &self.machine.observe(setup);
+        let mut config = setup.config.clone();
+        if setup.rule == Rule::Template {
+            config.advertise_addr = Some(config.render_advertised_address(interfaces)?);
+        }
+        let choice = AddressChoice { config: &config, interfaces, sources };
+        let (ip, _) = choice.choose_at_start(&self.data_dir).ok()?;
+        Some(AddressState::new(ip, choice, self.data_dir.clone()))
+    }
+
+    /// The clock stays at [`NOW`] and the timers age instead, so that equal states compare equal.
+    fn wait(&mut self, time: Duration, setup: &Setup) -> Verdict {
+        let step = time.min(SETTLING_TIME);
+        for _ in 0..time.as_secs() / step.as_secs() {
+            let Some(agent) = self.agent.as_mut().filter(|it| !it.is_settled()) else { break };
+            if let Status::Superseded(since) | Status::Doubtful(since) = &mut agent.status {
+                *since = since.saturating_sub(step);
+            }
+            self.decide(setup)?;
+        }
+        Ok(())
+    }
+
+    /// Decides as the monitor does, which continues at once after an action.
+    fn decide(&mut self, setup: &Setup) -> Verdict {
+        let (before, (interfaces, sources)) = (self.advertised(), &self.machine.observe(setup));
+        let Some(agent) = &mut self.agent else { return Ok(()) };
+        let choice = AddressChoice { config: &setup.config, interfaces, sources };
+        let (is_only_voter, has_peers) = (setup.is_only_voter(), setup.role != Role::Alone);
+        let mut results = ProbeResults::default();
+        let action = loop {
+            let host =
+                Observation { choice, is_only_voter, has_peers, now: NOW, results: &results };
+            match agent.decide(host) {
+                Ok(action) => break action,
+                Err(probe) => self.machine.run_probe(probe, setup.role, &mut results),
+            }
+        };
+        self.data_dir = agent.history(choice).unwrap_or_else(|| self.data_dir.clone());
+        self.reports_loss = matches!(action, Action::Fail(_));
+        let is_move = matches!(action, Action::Move(_));
+        if is_move
+            && self.machine.good_addresses().contains(&self.original)
+            && self.advertised() != Some(self.original)
+        {
+            return Err("it moved although its original address was good");
+        }
+        self.check_change(before, setup)?;
+        if is_move || action == Action::Resume { self.decide(setup) } else { Ok(()) }
+    }
+
+    /// Checks the address that a start or an action has just put into DNS.
+    fn check_change(&mut self, before: Option<IpAddr>, setup: &Setup) -> Verdict {
+        let Some(ip) = self.advertised().filter(|it| Some(*it) != before) else { return Ok(()) };
+        let is_first_time =
+            ip == SECOND && !std::mem::replace(&mut self.has_advertised_second, true);
+        // The only server has to start with some address.
+        let needs_callback = setup.role == Role::Member
+            || (setup.role == Role::LoneServer
+                && self.agent.as_ref().is_some_and(|it| it.first_address().is_some()));
+        if is_first_time && needs_callback && !self.machine.is_reachable_at(ip) {
+            Err("it changed to an interface that no other agent reaches")
+        } else if before == Some(self.original)
+            && self.machine.good_addresses().contains(&self.original)
+        {
+            Err("it moved although its original address was good")
+        } else {
+            Ok(())
+        }
+    }
+
+    fn check_final_state(mut self, setup: &Setup) -> Verdict {
+        self.wait(SETTLED, setup)?;
+        let (advertised, machine) = (self.advertised(), self.machine.clone());
+        if setup.rule == Rule::BehindNat {
+            return if advertised == Some(PUBLIC) {
+                Ok(())
+            } else {
+                Err("it left a foreign address")
+            };
+        }
+        let is_lost = |ip| match machine.addresses().find(|(it, _)| it.ip == ip) {
+            None => !(setup.is_only_voter() && self.reports_loss),
+            Some((own, _)) => {
+                !own.has_carrier && !setup.is_only_voter() && machine.connected().next().is_some()
+            }
+        };
+        if advertised.is_some_and(is_lost) {
+            return Err("it advertises a lost address");
+        }
+        let mut good = machine.good_addresses();
+        good.retain(|ip| setup.rule != Rule::Literal || *ip == FIRST);
+        if !good.is_empty() && advertised.is_none_or(|ip| !good.contains(&ip)) {
+            return Err("it is not at a usable address of the original interface");
+        }
+        let own = self.agent.as_ref().map(AddressState::advertised);
+        if advertised.is_none()
+            && machine.connected().any(|(it, link)| Some(it.ip) == own && link == 0)
+        {
+            return Err("it failed at an address that works");
+        }
+        self.decide(setup)?;
+        self.wait(SETTLED, setup)?;
+        if self.advertised() == advertised { Ok(()) } else { Err("it moves again") }
+    }
+}
+
+const FIRST: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
+const SECOND: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1));
+const PUBLIC: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+
+/// The addresses with the indexes of their interfaces. The last one is absent at first.
+const ADDRESSES: [(IpAddr, usize); 3] =
+    [(FIRST, 0), (SECOND, 1), (IpAddr::V4(Ipv4Addr::new(10, 0, 0, 2)), 0)];
+
+const EVENTS: [Event; 12] = [
+    Event::Address(0),
+    Event::Address(1),
+    Event::Address(2),
+    Event::Deprecation(0),
+    Event::Deprecation(2),
+    Event::Link(0),
+    Event::Link(1),
+    Event::Carrier(0),
+    Event::Carrier(1),
+    Event::Nat(0),
+    Event::Nat(1),
+    Event::Restart,
+];
+
+const NOW: Duration = SETTLING_TIME;
+const SHORT_PAUSE: Duration = Duration::from_secs(2);
+const SETTLED: Duration = Duration::from_secs(15);
