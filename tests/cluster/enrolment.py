@@ -718,6 +718,29 @@ class Addresses(ClusterTest):
         until(lambda: "not reachable from 192.168.50.2" in self.first.log(), "the refusal to move")
         self.assertEqual((self.first.data / "advertise-addr").read_text(), self.first.address)
 
+    def test_address_without_a_carrier_stays_out_of_dns(self):
+        self.init()
+        client, address = self.clients[0], "10.78.0.2"
+        client.output("ip link add eth1 up type veth peer name front netns " + str(os.getpid()))
+        client.output(f"ip address add {address}/24 dev eth1")
+        subprocess.run("ip address add 10.78.0.1/24 dev front && ip link set front up", shell=True, check=True)
+        client.start(f"{AGENT} -join-token {self.admin('invite')} -advertise {address} {service('web')}")
+        for state, expected in [("up", [address]), ("down", []), ("up", [address])]:
+            subprocess.run(["ip", "link", "set", "front", state], check=True)
+            until(lambda e=expected: self.first.dig("web.service.consul") == e, f"DNS follows a link that is {state}")
+        self.assertIn("eth1 has no carrier", client.log())
+
+    def test_agent_leaves_a_deprecated_address_for_good(self):
+        template = "{{ GetAllInterfaces | include `network` `fd00::/8` | sort `address` | limit 1 | attr `address` }}"
+        self.first.output("ip address add fd00:a::1/64 dev eth0 nodad")
+        self.first.start(f"{AGENT} -server -bootstrap -bind '{template}' {service('web')}")
+        self.first.output("ip address add fd00:b::1/64 dev eth0 nodad")
+        self.first.output("ip address change fd00:a::1/64 dev eth0 preferred_lft 0")
+        until(lambda: self.first.dig("web.service.consul AAAA") == ["fd00:b::1"], "the stable address")
+        self.first.kill()
+        self.first.start()
+        self.assertIn("[fd00:b::1]:8301", self.first.log())
+
 
 def select_tests(patterns):
     """Returns the names of the tests that match, with the long ones first."""
