@@ -733,10 +733,13 @@ class Addresses(ClusterTest):
     def test_agent_leaves_a_deprecated_address_for_good(self):
         template = "{{ GetAllInterfaces | include `network` `fd00::/8` | sort `address` | limit 1 | attr `address` }}"
         self.first.output("ip address add fd00:a::1/64 dev eth0 nodad")
-        self.first.start(f"{AGENT} -server -bootstrap -bind '{template}' {service('web')}")
+        web = f'services {{ name = "web" address = "{template}" }}'
+        self.first.start(f"{AGENT} -server -bootstrap -bind '{template}' -hcl '{web}'")
         self.first.output("ip address add fd00:b::1/64 dev eth0 nodad")
         self.first.output("ip address change fd00:a::1/64 dev eth0 preferred_lft 0")
         until(lambda: self.first.dig("web.service.consul AAAA") == ["fd00:b::1"], "the stable address")
+        self.first.output("lictor reload")
+        self.assertEqual(self.first.dig("web.service.consul AAAA"), ["fd00:b::1"])
         self.first.kill()
         self.first.start()
         self.assertIn("[fd00:b::1]:8301", self.first.log())

@@ -35,7 +35,7 @@ use lictor_cluster::rpc::RpcClient;
 use lictor_config::{Config, NetworkInterfaces};
 use lictor_state::catalog::command::NodeAttributes;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::choice::{AddressChoice, AddressHistory};
@@ -44,7 +44,7 @@ pub(crate) use self::decision::{AddressState, SETTLING_TIME};
 use self::interfaces::HostInterfaces;
 use self::peers::Peers;
 pub(crate) use self::report::describe_lost_member;
-pub(crate) use self::start::InitialAddress;
+pub(crate) use self::start::{InitialAddress, match_templates};
 use crate::api_backend::{MainLoopRequest, RunningAgentHandle};
 use crate::catalog_access::CatalogAccess;
 use crate::cluster::pool::PoolHandle;
@@ -62,7 +62,6 @@ pub(crate) struct AddressMonitor {
     left: Vec<IpAddr>,
     /// The content of the data directory.
     history: AddressHistory,
-    started: Instant,
     host: Arc<dyn HostInterfaces>,
     sockets: SocketRebinder,
     lan_pool: PoolHandle,
@@ -96,7 +95,6 @@ impl AddressMonitor {
             state,
             left: Vec::new(),
             history: AddressHistory::load(config),
-            started: Instant::now(),
             host,
             sockets: cluster.sockets.clone(),
             lan_pool: cluster.lan_pool.clone(),
@@ -183,13 +181,13 @@ impl AddressMonitor {
                 },
                 is_only_voter: self.catalog.is_only_voter(),
                 has_peers: peers.exist(),
-                now: self.started.elapsed(),
+                now: self.lan_pool.uptime(),
                 results,
             };
             match self.state.decide(observation) {
                 Ok(action) => return Some((action, interfaces)),
                 Err(Probe::Listen(ip)) => {
-                    results.listens.push((ip, self.listen(ip, &interfaces).await))
+                    results.listens.push((ip, self.listen(ip, &interfaces).await));
                 }
                 Err(Probe::Connect(ip)) => {
                     // The other servers may have been renumbered too.
@@ -199,7 +197,7 @@ impl AddressMonitor {
                     results.connects.push((ip, peers.connect_from(ip, accepts_clients).await));
                 }
                 Err(Probe::Callback(ip)) => {
-                    results.callbacks.push((ip, peers.request_callback(ip).await))
+                    results.callbacks.push((ip, peers.request_callback(ip).await));
                 }
             }
         }

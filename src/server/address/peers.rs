@@ -9,6 +9,7 @@ use futures_util::stream::{self, FuturesUnordered, StreamExt as _};
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_cluster::connect_from;
 use lictor_cluster::gossip::CallbackOutcome;
+use lictor_cluster::raft::RaftNode;
 use lictor_config::{Config, NetworkInterfaces, SeedAddress};
 use tokio::time::timeout;
 
@@ -45,7 +46,7 @@ impl<'a> Peers<'a> {
                 .flat_map(|status| members.iter().skip(1).filter(move |it| it.status == status));
             found.filter(move |it| it.is_server() == is_server).map(Member::gossip_address)
         };
-        let own_id = catalog.backend.raft().map(|raft| raft.id());
+        let own_id = catalog.backend.raft().map(RaftNode::id);
         let peers = catalog.proposer.cluster_status().peers.into_iter();
         Self {
             pool,

@@ -14,8 +14,6 @@ pub(crate) struct InitialAddress {
     /// Explains a choice that was not obvious. The caller logs it once the log has started.
     pub(crate) explanation: Option<String>,
     pub(crate) state: AddressState,
-    /// The interfaces with which the template gives `ip`, if it otherwise gives another address.
-    interfaces: Option<NetworkInterfaces>,
 }
 
 impl InitialAddress {
@@ -40,20 +38,20 @@ impl InitialAddress {
         };
         let choice = AddressChoice { config, interfaces: &interfaces, sources: &sources };
         let (ip, explanation) = choice.choose_at_start(&history)?;
-        let is_overruled = config.render_advertised_address(&interfaces).is_some_and(|it| it != ip);
-        Ok(Self {
-            ip,
-            explanation,
-            state: AddressState::new(ip, choice, history),
-            interfaces: is_overruled.then(|| choice.interfaces_for(ip)),
-        })
+        Ok(Self { ip, explanation, state: AddressState::new(ip, choice, history) })
     }
+}
 
-    /// Makes the results of the templates in `config` match this address.
-    pub(crate) fn apply_to(&self, config: &mut Config) {
-        if let Some(interfaces) = &self.interfaces {
-            config.render_node_addresses(interfaces);
-            config.render_service_addresses(interfaces);
-        }
+/// Renders the templates of a loaded configuration again, if the template of the advertised address
+/// has preferred another one than `advertised`.
+pub(crate) fn match_templates(config: &mut Config, advertised: IpAddr) {
+    if matches!(config.address_rule(), AddressRule::Template(_))
+        && config.advertise_addr.unwrap_or(config.bind_addr) != advertised
+        && let Some(interfaces) = &NetworkInterfaces::read()
+    {
+        let interfaces =
+            AddressChoice { config, interfaces, sources: &[] }.interfaces_for(advertised);
+        config.render_node_addresses(&interfaces);
+        config.render_service_addresses(&interfaces);
     }
 }

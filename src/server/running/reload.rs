@@ -14,7 +14,7 @@ use lictor_config::{
     ReloadOutcome,
 };
 
-use crate::address::AddressMove;
+use crate::address::{AddressMove, match_templates};
 use crate::running::RunningAgent;
 use crate::start::settings;
 use crate::{certificates, clock, debug_config};
@@ -54,7 +54,8 @@ impl RunningAgent {
     /// Reloads the configuration, applying either all changes or none. Returns the summary of the
     /// files, without zones.
     async fn reload(&mut self) -> Result<ConfigOutline, String> {
-        let (loaded, tls) = load_config_and_certificates(&self.sources, &self.config)?;
+        let (mut loaded, tls) = load_config_and_certificates(&self.sources, &self.config)?;
+        match_templates(&mut loaded.config, self.identity.advertised);
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }

@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::address::{AddressMonitor, AddressState, InitialAddress};
+use crate::address::{AddressMonitor, AddressState, InitialAddress, match_templates};
 use crate::api_backend::{MainLoopRequest, RunningAgentHandle};
 use crate::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::cluster::coordinates::CoordinateReporter;
@@ -63,7 +63,7 @@ pub(crate) async fn start(
     host: &dyn Host,
 ) -> Result<RunningAgent, ServerError> {
     let (data_dir, identity, address) = lock_data_dir_and_load_identity(&config, host)?;
-    address.apply_to(&mut config);
+    match_templates(&mut config, address.ip);
     let tls = AgentTls::new(&config.tls, settings::server_cert_names(&config))?;
     config.dns_signing.check_keys()?;
     let sockets = host.bind_sockets(&config, &tls)?;

@@ -264,11 +264,11 @@ mod tests {
 
     #[test]
     fn only_templates_are_limited_to_the_first_addresses() {
-        let ips =
+        let mut ips =
             (0..=u32::try_from(INTERFACE_ADDRESSES_MAX).unwrap()).map(|it| IpAddr::V4(it.into()));
         let interfaces: NetworkInterfaces =
             ips.clone().map(|it| LocalAddress::new("eth0", it)).collect();
-        assert!(interfaces.has(ips.last().unwrap()));
+        assert!(interfaces.has(ips.next_back().unwrap()));
         let count = render_template("{{ GetAllInterfaces | len }}", &interfaces);
         assert_eq!(count, Ok(INTERFACE_ADDRESSES_MAX.to_string()));
     }

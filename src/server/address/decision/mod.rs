@@ -248,7 +248,7 @@ impl AddressState {
                 // The whole network may be down, and a withdrawal would outlast that.
                 Err(Obstacle::Isolated(_)) if is_in_doubt => return Ok(Action::Stay),
                 Err(reason) if self.status == Status::Unverified => {
-                    obstacle = obstacle.or(Some(reason))
+                    obstacle = obstacle.or(Some(reason));
                 }
                 Err(_) => {}
             }

@@ -1,6 +1,6 @@
 //! Runs every short sequence of events on a machine with two interfaces against the decision.
 //!
-//! Sequences that lead to the same state continue as one, so millions of them take seconds.
+//! Sequences that lead to the same state continue as one, so eight million take seconds.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -46,7 +46,7 @@ fn agent_moves_without_a_callback_among_older_agents() {
     assert_eq!(world.advertised(), Some(SECOND));
 }
 
-fn enumerate_all(length: usize) {
+fn enumerate_all(length: u32) {
     let mut violations = Vec::new();
     for role in [Role::Member, Role::MemberAmongOlder, Role::LoneServer, Role::Alone] {
         for rule in [Rule::Automatic, Rule::Template, Rule::Literal, Rule::BehindNat] {
@@ -58,7 +58,7 @@ fn enumerate_all(length: usize) {
 }
 
 /// Returns each violated invariant, with the number of its sequences and the shortest one.
-fn enumerate(setup: &Setup, length: usize) -> BTreeMap<&'static str, (u64, String)> {
+fn enumerate(setup: &Setup, length: u32) -> BTreeMap<&'static str, (u64, String)> {
     let mut violations = BTreeMap::new();
     let mut level = vec![(World::new(setup), 1, String::new())];
     let (mut verdicts, mut sequences) = (BTreeMap::new(), 0);
@@ -83,11 +83,9 @@ fn enumerate(setup: &Setup, length: usize) -> BTreeMap<&'static str, (u64, Strin
         }
         level = next.into_values().collect();
     }
-    println!(
-        "{:?}, {:?}: {sequences} sequences, {} states",
-        setup.role,
-        setup.rule,
-        verdicts.len()
+    let choices = 2 * u64::try_from(EVENTS.len()).unwrap();
+    assert!(
+        !violations.is_empty() || sequences == (1..=length).map(|it| choices.pow(it)).sum::<u64>()
     );
     violations
 }
@@ -216,7 +214,7 @@ impl Machine {
         match probe {
             Probe::Listen(ip) => results.listens.push((ip, Ok(()))),
             Probe::Connect(ip) => {
-                results.connects.push((ip, self.connected().any(|(it, _)| it.ip == ip)))
+                results.connects.push((ip, self.connected().any(|(it, _)| it.ip == ip)));
             }
             Probe::Callback(ip) => {
                 let outcome = match role {

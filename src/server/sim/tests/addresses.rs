@@ -121,8 +121,8 @@ async fn restart_advertises_neither_a_lost_literal_nor_an_unreachable_address() 
         let cluster = TestCluster::start(1, Protection::None).await;
         let old = cluster.agents.ip(1);
         let mut site = cluster.servers.site();
-        site.common_config +=
-            &if is_literal { format!(r#" advertise_addr = "{old}" "#) } else { String::new() };
+        let literal = format!(r#" advertise_addr = "{old}" "#);
+        site.common_config += if is_literal { &literal } else { "" };
         cluster.servers.set_site(site);
         cluster.agents.kill(1);
         cluster.agents.start(1).unwrap().wait_for_startup().await;
@@ -171,7 +171,9 @@ async fn join_on_one_server_repairs_a_renumbered_site() {
     let servers = [1, 2, 3].map(|number| cluster.servers.server(number).unwrap().handle);
     // The host names keep their old addresses.
     let hosts = servers.each_ref().map(|it| &it.control.machine.host);
-    hosts.iter().for_each(|host| host.change_address(renumbered(host.ip())));
+    for host in hosts {
+        host.change_address(renumbered(host.ip()));
+    }
     wait(15).await;
     assert!(problems(&servers[0]).iter().any(|it| it.to_string().contains("`lictor join`")));
     for host in &hosts[1..] {
