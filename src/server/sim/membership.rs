@@ -10,6 +10,7 @@ use tokio::time::sleep;
 use crate::sim::script::NodeAction;
 use crate::sim::servers::SimServers;
 use crate::sim::simulation::current_leader;
+use crate::sim::site::Protection;
 
 /// A request to add, promote, demote or remove a server, or to transfer leadership to it.
 pub(super) struct MembershipRequest {
@@ -39,11 +40,10 @@ async fn try_membership_change(servers: &SimServers, change: NodeAction, number:
         return false;
     };
     let Some(peer) = servers.raft_peer(number) else { return false };
-    // A server that is still waiting to enrol would need the quorum of which it became a part.
-    if change == NodeAction::Add
-        && servers.process(number).is_some()
-        && servers.server(number).is_none()
-    {
+    // A server that has yet to enrol would need the quorum of which it became a part.
+    let may_enrol =
+        servers.process(number).is_some() || servers.site().protection == Protection::Enrolled;
+    if change == NodeAction::Add && may_enrol && servers.server(number).is_none() {
         return false;
     }
     let old = leader_server
