@@ -1,5 +1,6 @@
 //! Keeps this agent's certificate and its trust in the cluster CA current.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -293,15 +294,23 @@ impl CertificateRenewer {
         let (tls, dialer, request) = (&tls, &dialer, &request);
         // The requests overlap, because each unreachable server would otherwise cost a timeout.
         let mut responses = FuturesUnordered::new();
-        for (turn, server) in (0..).zip(self.other_servers()) {
-            responses.push(async move {
+        let mut asked = BTreeSet::new();
+        let mut members = self.members.clone();
+        let mut unknown_count = 0;
+        loop {
+            let servers = self.other_servers().into_iter().filter(|it| asked.insert(*it));
+            responses.extend((0..).zip(servers).map(|(turn, server)| async move {
                 sleep(REQUEST_STAGGER * turn).await;
                 let trust = ServerTrust::Configured(tls);
                 (server, request_certificate(server, dialer, trust, request).await)
-            });
-        }
-        let (server_count, mut unknown_count) = (responses.len(), 0);
-        while let Some((server, response)) = responses.next().await {
+            }));
+            let next = tokio::select! {
+                biased;
+                next = responses.next() => next,
+                // After a restart, gossip may find that the stored addresses are outdated.
+                () = members.changed() => continue,
+            };
+            let Some((server, response)) = next else { break };
             match response {
                 Ok(grant)
                     if grant.is_from_leader || generation_min <= grant.certificate.generation =>
@@ -321,9 +330,9 @@ impl CertificateRenewer {
                 }
             }
         }
-        self.tries_token ^= 0 < server_count;
+        self.tries_token ^= !asked.is_empty();
         // A single server may just lag behind the enrolment.
-        if result.is_err() && server_count / 2 < unknown_count {
+        if result.is_err() && asked.len() / 2 < unknown_count {
             self.report(MachineRejection::Unknown);
         }
         result
