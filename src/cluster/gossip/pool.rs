@@ -510,7 +510,7 @@ fn validate_tags(tags: &MemberTags) -> Result<(), GossipError> {
 /// Maximum number of concurrent keyring requests to other members.
 const KEYRING_CONCURRENCY: usize = 32;
 
-const JOINED_ADDRESSES_MAX: usize = 8;
+const JOINED_ADDRESSES_MAX: usize = 256;
 
 /// Capacity of the pool task's request queue.
 const REQUESTS_MAX: usize = 256;

@@ -53,20 +53,36 @@ impl<'a> AddressChoice<'a> {
         let has_carrier = |ip: &IpAddr| self.interfaces.find(*ip).is_some_and(|it| it.has_carrier);
         let latest = history.latest.filter(|ip| allowed.iter().any(|it| it.ip == *ip));
         let latest = latest.filter(|_| history.origin.is_some() || self.is_automatic());
-        let (ip, reason) = match (original, latest.filter(has_carrier).or(original).or(latest)) {
-            (Some(ip), _) if has_carrier(&ip) => {
+        let latest_working = latest.filter(has_carrier);
+        // A new address on the original interface needs a test first if the last one is elsewhere.
+        let is_elsewhere = |ip| {
+            history
+                .origin
+                .as_ref()
+                .zip(self.interfaces.find(ip))
+                .is_some_and(|(origin, own)| !origin.includes(&own))
+        };
+        let is_proven = |ip: IpAddr| {
+            history.origin.as_ref().is_some_and(|it| it.address == ip)
+                || !latest_working.is_some_and(is_elsewhere)
+        };
+        let configured = self.config.advertise_addr.unwrap_or(self.config.bind_addr);
+        let (ip, reason) = match (original, latest_working.or(original).or(latest)) {
+            (Some(ip), _) if has_carrier(&ip) && is_proven(ip) => {
                 (ip, "it is on the interface that this agent used before")
             }
             (_, Some(ip)) => (ip, "this agent advertised it before"),
             (_, None) if self.is_automatic() => choose_private_address(&allowed, self.sources)?,
-            (_, None) => (self.config.advertise_addr.unwrap_or(self.config.bind_addr), ""),
+            (_, None) => (configured, ""),
         };
-        let is_obvious = matches!(*allowed, [only] if !is_container_bridge(only.interface));
-        let explanation = (self.is_automatic() && !is_obvious).then(|| {
-            let listed = list_addresses(&allowed);
-            format!(
-                "Advertising {ip} of the private addresses {listed}: {reason}; set `advertise_addr` to use another"
-            )
+        let explanation = if self.is_automatic() {
+            let is_obvious = matches!(*allowed, [only] if !is_container_bridge(only.interface));
+            (!is_obvious).then(|| format!("of the private addresses {}", list_addresses(&allowed)))
+        } else {
+            (ip != configured).then(|| format!("instead of the template's {configured}"))
+        };
+        let explanation = explanation.map(|others| {
+            format!("Advertising {ip} {others}: {reason}; set `advertise_addr` to use another")
         });
         Ok((ip, explanation))
     }

@@ -221,7 +221,10 @@ impl AddressMonitor {
                     tracing::info!("the advertised address {old} is usable");
                 }
                 if action == Action::Resume {
-                    self.announce_address(interfaces).await;
+                    self.announce_address().await;
+                    // This bypasses the main loop, which may still be waiting for the registration.
+                    let node = node_attributes(&self.config, &self.identity);
+                    drop(self.agent.move_node(node, Vec::new()).await);
                 }
             }
             Action::Move(address) => {
@@ -234,7 +237,8 @@ impl AddressMonitor {
                 self.left.truncate(EARLIER_ADDRESSES_MAX);
                 self.config = self.config_for(address, interfaces);
                 self.identity.advertised = address;
-                self.announce_address(interfaces).await;
+                self.announce_address().await;
+                self.update_registrations(interfaces).await;
             }
             Action::Fail(obstacle) => {
                 if self.state.is_withdrawn() && !before.is_withdrawn() {
@@ -272,7 +276,7 @@ impl AddressMonitor {
         AddressChoice { config: &self.config, interfaces, sources: &[] }.interfaces_for(address)
     }
 
-    async fn announce_address(&self, interfaces: &NetworkInterfaces) {
+    async fn announce_address(&self) {
         self.reconnect(Some(self.identity.advertised));
         let addresses =
             [self.identity.advertised, advertised_wan_address(&self.config, &self.identity)];
@@ -280,7 +284,6 @@ impl AddressMonitor {
             pool.set_tags([(MemberTags::ADDRESS_LOST, None)]).await;
             pool.set_address(Some(address)).await;
         }
-        self.update_registrations(interfaces).await;
     }
 
     async fn withdraw(&self) {
@@ -290,7 +293,8 @@ impl AddressMonitor {
         for pool in
             [&self.lan_pool].into_iter().chain(self.wan_pool.iter().filter(|_| shares_address))
         {
-            pool.set_tags([(MemberTags::ADDRESS_LOST, Some("1".to_owned()))]).await;
+            pool.set_tags([(MemberTags::ADDRESS_LOST, Some(self.identity.advertised.to_string()))])
+                .await;
             pool.set_address(None).await;
         }
     }

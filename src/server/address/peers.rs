@@ -53,13 +53,16 @@ impl<'a> Peers<'a> {
             catalog,
             interfaces,
             seeds: &config.join.retry_join,
-            servers: others(true).chain(pool.recently_joined()).filter(is_remote).collect(),
+            servers: others(true)
+                .chain(pool.recently_joined().into_iter().take(CONTACTED_MAX))
+                .filter(is_remote)
+                .collect(),
             rpc_addresses: peers
                 .filter(|it| Some(it.id) != own_id)
                 .map(|it| it.address)
                 .filter(is_remote)
                 .collect(),
-            clients: others(false).filter(is_remote).take(CONTACTED_CLIENTS_MAX).collect(),
+            clients: others(false).filter(is_remote).take(CONTACTED_MAX).collect(),
         }
     }
 
@@ -129,4 +132,5 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Limits the lookup of the seeds. A witness takes less time, unless it hangs.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(4);
 
-const CONTACTED_CLIENTS_MAX: usize = 8;
+/// Applies to the client agents, and to the joined addresses.
+const CONTACTED_MAX: usize = 8;

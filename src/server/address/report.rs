@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use lictor_agent::LocalView;
-use lictor_base::model::cluster::member::Member;
+use lictor_base::model::cluster::member::{Member, MemberTags};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_config::{AddressLifetime, Config, HttpAddress, NetworkInterfaces};
 
@@ -15,31 +15,33 @@ pub(super) fn describe_failure(
     state: &AddressState,
     interfaces: &NetworkInterfaces,
 ) -> AgentProblem {
-    let (reason, remedy) = match obstacle {
-        Obstacle::Literal => ("the configuration names that address".to_owned(), RESTART_REMEDY),
-        Obstacle::Disabled => ("`follow_address_changes` is off".to_owned(), RESTART_REMEDY),
-        Obstacle::NoReplacement => {
-            ("the agent finds no single usable replacement".to_owned(), RESTART_REMEDY)
-        }
-        Obstacle::Isolated(other) => {
-            (format!("the cluster is not reachable from {other}"), JOIN_REMEDY)
-        }
-        Obstacle::Unreached(other) => {
-            (format!("no other agent reaches this one at {other}"), RESTART_REMEDY)
-        }
-        Obstacle::Unbound(error) => (format!("the agent {error}"), RESTART_REMEDY),
+    let reason = match obstacle {
+        Obstacle::Literal => "the configuration names that address".to_owned(),
+        Obstacle::Disabled => "`follow_address_changes` is off".to_owned(),
+        Obstacle::NoReplacement => "the agent finds no single usable replacement".to_owned(),
+        Obstacle::Isolated(other) => format!("the cluster is not reachable from {other}"),
+        Obstacle::Unreached(other) => format!("no other agent reaches this one at {other}"),
+        Obstacle::Unbound(error) => format!("the agent {error}"),
     };
-    // An agent that has started on another interface has lost the address of its previous run.
-    let is_present = interfaces.find(state.advertised()).is_some_and(|it| it.has_carrier);
-    let lost = state.origin().filter(|_| is_present).map_or(state.advertised(), |it| it.address);
-    let cause = format!("{}, and {reason}", describe_loss(lost, interfaces));
+    // A client agent cannot authorize `join` without a server.
+    let remedy = if let Obstacle::Isolated(other) = obstacle {
+        &format!(
+            "restore that address; if the servers have new ones too, run `lictor join {other}` on \
+             another machine that is a server, and update `retry_join`"
+        )
+    } else {
+        "restore that address, or restart the agent with a new `advertise_addr` or `bind_addr`"
+    };
+    let cause = format!("{}, and {reason}", describe_loss(state.lost_address(), interfaces));
     let new = if state.is_withdrawn() { AgentProblem::warning } else { AgentProblem::critical };
     new(AgentProblem::LOST_ADDRESS, &cause, remedy)
 }
 
 /// Describes the problem of a member whose own report cannot be fetched, because of that problem.
 pub(crate) fn describe_lost_member(member: &Member) -> AgentProblem {
-    let cause = describe_loss(member.address, &NetworkInterfaces::default());
+    // Older versions put no address into the tag.
+    let lost = member.tags.as_map().get(MemberTags::ADDRESS_LOST).and_then(|it| it.parse().ok());
+    let cause = describe_loss(lost.unwrap_or(member.address), &NetworkInterfaces::default());
     let next_step = "restore that address, or see the agent's log for why it has not moved";
     AgentProblem::warning(AgentProblem::LOST_ADDRESS, &cause, next_step)
 }
@@ -92,9 +94,3 @@ pub(super) fn describe_loss(address: IpAddr, interfaces: &NetworkInterfaces) -> 
         Some(_) => format!("the address {address} was only a substitute"),
     }
 }
-
-const RESTART_REMEDY: &str =
-    "restore that address, or restart the agent with a new `advertise_addr` or `bind_addr`";
-
-const JOIN_REMEDY: &str = "restore that address; if the servers have new addresses, run `lictor join` \
-    with them on this machine, and update `retry_join`";

@@ -243,7 +243,7 @@ impl ClusterService {
         let backend = &catalog.backend;
         let (stop, stop_gossip) = (CancellationToken::new(), CancellationToken::new());
         let mut tasks = JoinSet::new();
-        if identity.is_withdrawn {
+        if identity.lost_address.is_some() {
             endpoint.client.set_local_ip(None);
         }
         let mut member = settings::build_lan_member(

@@ -112,10 +112,8 @@ async fn start_components(
         CatalogAccess::open(&config, &identity, data_dir, &rpc, host, &shutdown.http).await?;
     let backend = catalog.backend.clone();
     let identity = recover_node_id(identity, &config, &catalog.reader)?;
-    let identity = AgentIdentity {
-        is_withdrawn: address.is_withdrawn() && !catalog.is_only_voter(),
-        ..identity
-    };
+    let lost_address = identity.lost_address.filter(|_| !catalog.is_only_voter());
+    let identity = AgentIdentity { lost_address, ..identity };
     let dns =
         DnsServer::start(sockets.dns, &config, &identity.node, &catalog, &files, &mut rng).await?;
     let guard =
@@ -419,7 +417,7 @@ fn lock_data_dir_and_load_identity(
         id: id.text,
         is_id_new: id.is_new,
         advertised: address.ip,
-        is_withdrawn: address.state.is_withdrawn(),
+        lost_address: address.state.is_withdrawn().then(|| address.state.lost_address()),
         dns: Vec::new(),
     };
     Ok((data_dir, identity, address))

@@ -37,8 +37,8 @@ pub(crate) struct AgentIdentity {
     /// Whether the UUID was generated during this startup.
     pub(crate) is_id_new: bool,
     pub(crate) advertised: IpAddr,
-    /// Whether the agent starts outside the pools and the catalog, because `advertised` may be lost.
-    pub(crate) is_withdrawn: bool,
+    /// If set, the agent starts outside the pools and the catalog, because it has lost this address.
+    pub(crate) lost_address: Option<IpAddr>,
     /// The addresses that the DNS server listens on.
     pub(crate) dns: Vec<SocketAddr>,
 }
@@ -94,7 +94,7 @@ pub(crate) fn build_agent_options(
     AgentOptions {
         node: identity.node.clone(),
         node_info: node_attributes(config, identity),
-        awaits_address: identity.is_withdrawn,
+        awaits_address: identity.lost_address.is_some(),
         datacenter: config.datacenter.clone(),
         data_dir: config.data_dir.clone(),
         script_policy: scripts,
@@ -194,7 +194,7 @@ pub(crate) fn build_lan_member(
     let allows = config.acl.enabled && config.acl.default_policy == DefaultPolicy::Allow;
     let tags = tags.into_iter().chain(allows.then(|| (MemberTags::ACLS_ALLOW, "1".to_owned())));
     let tags =
-        tags.chain(identity.is_withdrawn.then(|| (MemberTags::ADDRESS_LOST, "1".to_owned())));
+        tags.chain(identity.lost_address.map(|ip| (MemberTags::ADDRESS_LOST, ip.to_string())));
     let tags = tags.chain(raft_id.into_iter().flat_map(|id| {
         let text = |port: Option<u16>| port.unwrap_or(0).to_string();
         let expects = 1 < config.bootstrap_expect;

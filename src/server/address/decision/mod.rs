@@ -6,7 +6,8 @@
 //! | is gone, or has no carrier while a server responds but cannot reach it | moves, or withdraws |
 //! | is deprecated, or has replaced one on the original interface | moves if it can, and else stays |
 //!
-//! The original interface comes first. Any other one needs a callback from another agent.
+//! The original interface comes first. A new address on another interface than the current one needs
+//! a callback from another agent.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -35,10 +36,12 @@ enum Status {
     Superseded(Duration),
     /// The address has been gone, or has had no carrier, since this time.
     Doubtful(Duration),
+    /// The address has no carrier, and no server responds. The whole network may be down.
+    Unplugged,
     /// The address is lost, but the only voter cannot withdraw.
     Stranded,
     Withdrawn,
-    /// The agent has started on another interface, and stays withdrawn until a callback succeeds.
+    /// The agent has started with a doubtful choice, and stays withdrawn until a callback succeeds.
     Unverified,
 }
 
@@ -108,8 +111,14 @@ impl AddressState {
         let mut state = Self { advertised, origin, earlier: Vec::new(), status: Status::Sound };
         let own = choice.interfaces.find(advertised);
         if let Some(origin) = &state.origin {
+            let is_new = advertised != origin.address && latest != Some(advertised);
+            // The interfaces may have swapped their names.
+            let is_contested = || {
+                let default = choice.choose_at_start(&AddressHistory::default());
+                default.is_ok_and(|(ip, _)| ip != advertised)
+            };
             state.status = match own {
-                Some(own) if !origin.includes(&own) && latest != Some(advertised) => {
+                Some(own) if is_new && (!origin.includes(&own) || is_contested()) => {
                     Status::Unverified
                 }
                 Some(own) if own.has_carrier => Status::Sound,
@@ -135,7 +144,9 @@ impl AddressState {
             (_, Some(own)) if has_carrier || host.is_only_voter => self.improve(host, &origin, own),
             (Status::Routed, Some(_)) => Ok(Action::Stay),
             (Status::Doubtful(since), _) if host.now < since + SETTLING_TIME => Ok(Action::Stay),
-            (Status::Doubtful(_) | Status::Stranded, _) => self.replace(host, &origin),
+            (Status::Doubtful(_) | Status::Unplugged | Status::Stranded, _) => {
+                self.replace(host, &origin)
+            }
             (Status::Sound | Status::Routed | Status::Superseded(_), _) => {
                 Ok(self.stay(Status::Doubtful(host.now)))
             }
@@ -165,6 +176,12 @@ impl AddressState {
         self.earlier.first().copied()
     }
 
+    /// An agent that awaits its first callback has lost the address of its previous run.
+    pub(crate) fn lost_address(&self) -> IpAddr {
+        let origin = self.origin.as_ref().filter(|_| self.status == Status::Unverified);
+        origin.map_or(self.advertised, |it| it.address)
+    }
+
     /// Returns whether the other agents must get no sign of life.
     pub(crate) fn is_withdrawn(&self) -> bool {
         matches!(self.status, Status::Withdrawn | Status::Unverified)
@@ -181,7 +198,8 @@ impl AddressState {
 
     /// The origin follows its address to another interface, and its interface to another address.
     fn update_origin(&mut self, own: Option<LocalAddress<'_>>) {
-        if let Some(own) = own.filter(|own| self.origin.as_ref().is_none_or(|it| it.includes(own)))
+        if let Some(own) = own.filter(|_| self.status != Status::Unverified)
+            && self.origin.as_ref().is_none_or(|it| it.includes(&own))
         {
             self.origin = Some(Origin { address: own.ip, interface: own.interface.to_owned() });
         }
@@ -199,9 +217,15 @@ impl AddressState {
         };
         match self.status {
             Status::Superseded(since) if host.now < since + SETTLING_TIME => Ok(Action::Stay),
-            // The sockets move last, because the old address is in use.
-            Status::Superseded(_) if host.connects(better)? && host.listen(better)?.is_ok() => {
-                Ok(self.move_to(better))
+            // The test moves the sockets, although the old address is in use.
+            Status::Superseded(_) if host.connects(better)? => {
+                let is_same = |it: LocalAddress<'_>| it.interface == own.interface;
+                let is_familiar = host.choice.interfaces.find(better).is_some_and(is_same)
+                    || self.is_known(better);
+                Ok(match self.test(host, better, is_familiar)? {
+                    Ok(()) => self.move_to(better),
+                    Err(_) => self.stay(Status::Superseded(host.now + RETRY_DELAY)),
+                })
             }
             _ => Ok(self.stay(Status::Superseded(host.now))),
         }
@@ -232,34 +256,29 @@ impl AddressState {
         let replacements = host.choice.replacements(self.advertised);
         let mut obstacle = None;
         if let Some(ip) = self.select(host.choice, &replacements, |it| origin.includes(it)) {
-            // Listen first. If all servers have new addresses, each waits until it reaches another.
-            obstacle = match host.listen(ip)? {
-                Err(error) => Some(Obstacle::Unbound(error)),
-                Ok(()) if host.connects(ip)? => return Ok(self.move_to(ip)),
-                Ok(()) => Some(Obstacle::Isolated(ip)),
-            };
+            match self.test(host, ip, self.advertised == origin.address || self.is_known(ip))? {
+                Ok(()) => return Ok(self.move_to(ip)),
+                Err(reason) => obstacle = Some(reason),
+            }
         }
         let own = host.choice.interfaces.find(self.advertised);
-        let is_in_doubt = matches!(self.status, Status::Doubtful(_));
+        let is_in_doubt = matches!(self.status, Status::Doubtful(_) | Status::Unplugged);
         // A callback to an address that has just gone would only delay the withdrawal.
         if own.is_some() || !is_in_doubt {
-            match host.verify(self.advertised)? {
-                Ok(()) => return Ok(self.confirm(own)),
-                // The whole network may be down, and a withdrawal would outlast that.
-                Err(Obstacle::Isolated(_)) if is_in_doubt => return Ok(Action::Stay),
-                Err(reason) if self.status == Status::Unverified => {
-                    obstacle = obstacle.or(Some(reason));
+            match (host.verify(self.advertised)?, self.status) {
+                (Ok(()), _) => return Ok(self.confirm(own)),
+                (Err(Obstacle::Isolated(_)), _) if is_in_doubt => {
+                    return Ok(self.stay(Status::Unplugged));
                 }
-                Err(_) => {}
+                (Err(_), Status::Unplugged) => {
+                    return Ok(self.stay(Status::Doubtful(host.now + PORT_DELAY)));
+                }
+                (Err(reason), Status::Unverified) => obstacle = obstacle.or(Some(reason)),
+                (Err(_), _) => {}
             }
         }
         if let Some(ip) = self.select(host.choice, &replacements, |it| !origin.includes(it)) {
-            let is_alone = !host.has_peers && self.status != Status::Unverified;
-            match if is_alone {
-                host.listen(ip)?.map_err(Obstacle::Unbound)
-            } else {
-                host.verify(ip)?
-            } {
+            match self.test(host, ip, false)? {
                 Ok(()) => return Ok(self.move_to(ip)),
                 Err(reason) => obstacle = obstacle.or(Some(reason)),
             }
@@ -274,14 +293,41 @@ impl AddressState {
         })))
     }
 
+    /// Tests an address for a move. A familiar one is on the current interface, or has worked before.
+    fn test(
+        &self,
+        host: Observation<'_>,
+        ip: IpAddr,
+        is_familiar: bool,
+    ) -> Result<Result<(), Obstacle>, Probe> {
+        // After a start, the agent may not have found its peers yet.
+        if !is_familiar && (host.has_peers || self.status == Status::Unverified) {
+            return host.verify(ip);
+        }
+        // Listen first. If all servers have new addresses, each waits until it reaches another.
+        Ok(match host.listen(ip)? {
+            Err(error) => Err(Obstacle::Unbound(error)),
+            Ok(()) if host.connects(ip)? => Ok(()),
+            Ok(()) => Err(Obstacle::Isolated(ip)),
+        })
+    }
+
     fn select(
         &self,
         choice: AddressChoice<'_>,
         addresses: &[LocalAddress<'_>],
         is_eligible: impl Fn(&LocalAddress<'_>) -> bool,
     ) -> Option<IpAddr> {
-        let known = self.earlier.iter().copied().chain(self.origin.iter().map(|it| it.address));
-        choice.select(addresses.iter().copied().filter(is_eligible).collect(), known)
+        choice
+            .select(addresses.iter().copied().filter(is_eligible).collect(), self.known_addresses())
+    }
+
+    fn known_addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.earlier.iter().copied().chain(self.origin.iter().map(|it| it.address))
+    }
+
+    fn is_known(&self, ip: IpAddr) -> bool {
+        self.known_addresses().any(|it| it == ip)
     }
 
     /// Records that another agent has reached the advertised address.
@@ -318,7 +364,7 @@ impl Observation<'_> {
         find_result(&self.results.listens, ip).ok_or(Probe::Listen(ip))
     }
 
-    /// Returns whether an address on a familiar interface reaches the cluster, or need not.
+    /// Returns whether an address reaches the cluster, or need not.
     fn connects(&self, ip: IpAddr) -> Result<bool, Probe> {
         if self.is_only_voter || !self.has_peers {
             return Ok(true);
@@ -350,6 +396,12 @@ fn find_result<T: Clone>(results: &[(IpAddr, T)], ip: IpAddr) -> Option<T> {
 
 /// A DHCP client or a network manager may remove an address and add it again.
 pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(5);
+
+/// The ports of a switch return one after another, so an agent allows its own this much more time.
+const PORT_DELAY: Duration = Duration::from_secs(10);
+
+/// The pause after a better address has failed its test.
+const RETRY_DELAY: Duration = Duration::from_mins(1);
 
 pub(super) const EARLIER_ADDRESSES_MAX: usize = 8;
 

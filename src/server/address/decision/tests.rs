@@ -2,7 +2,7 @@
 //!
 //! Sequences that lead to the same state continue as one, so eight million take seconds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use lictor_config::{Config, NetworkInterfaces};
@@ -44,6 +44,35 @@ fn agent_moves_without_a_callback_among_older_agents() {
     }
     world.wait(SETTLED, &setup).unwrap();
     assert_eq!(world.advertised(), Some(SECOND));
+}
+
+#[test]
+fn port_of_a_switch_may_return_later_than_the_others() {
+    let setup = Setup::new(Role::Member, Rule::Automatic);
+    let mut world = World::new(&setup);
+    for event in [Event::Carrier(0), Event::Carrier(1)] {
+        world.apply(event, &setup).unwrap();
+    }
+    world.wait(SETTLED, &setup).unwrap();
+    world.apply(Event::Carrier(1), &setup).unwrap();
+    world.wait(&[PORT_DELAY], &setup).unwrap();
+    assert_eq!(world.advertised(), Some(FIRST));
+    world.wait(&[SETTLING_TIME], &setup).unwrap();
+    assert_eq!(world.advertised(), Some(SECOND));
+}
+
+#[test]
+fn start_verifies_an_address_that_only_the_name_of_its_interface_recommends() {
+    let setup = Setup::new(Role::Member, Rule::Template);
+    let mut world = World::new(&setup);
+    world.machine.has_address = [false, true, true];
+    world.machine.is_behind_nat[0] = true;
+    for _ in 0..2 {
+        world.apply(Event::Restart, &setup).unwrap();
+        assert_eq!(world.advertised(), Some(SECOND));
+        world.wait(SETTLED, &setup).unwrap();
+        assert_eq!(world.advertised(), Some(SECOND));
+    }
 }
 
 fn enumerate_all(length: u32) {
@@ -148,7 +177,8 @@ struct World {
     data_dir: AddressHistory,
     /// The agent's address on `eth0` as of its start.
     original: IpAddr,
-    has_advertised_second: bool,
+    /// The addresses that have been in DNS.
+    used: BTreeSet<IpAddr>,
     reports_loss: bool,
 }
 
@@ -247,7 +277,7 @@ impl World {
             agent: None,
             data_dir,
             original: FIRST,
-            has_advertised_second: false,
+            used: BTreeSet::new(),
             reports_loss: false,
         };
         world.apply(Event::Restart, setup).unwrap();
@@ -272,7 +302,7 @@ impl World {
         }
         if self.agent.is_none() {
             self.agent = self.start(setup);
-            self.check_change(before, setup)?;
+            self.check_change(before, true, setup)?;
             let origin = self.agent.as_ref().and_then(AddressState::origin);
             self.original = origin.map_or(self.original, |it| it.address);
         }
@@ -291,12 +321,11 @@ impl World {
     }
 
     /// The clock stays at [`NOW`] and the timers age instead, so that equal states compare equal.
-    fn wait(&mut self, time: Duration, setup: &Setup) -> Verdict {
-        let step = time.min(SETTLING_TIME);
-        for _ in 0..time.as_secs() / step.as_secs() {
+    fn wait(&mut self, pauses: &[Duration], setup: &Setup) -> Verdict {
+        for pause in pauses {
             let Some(agent) = self.agent.as_mut().filter(|it| !it.is_settled()) else { break };
             if let Status::Superseded(since) | Status::Doubtful(since) = &mut agent.status {
-                *since = since.saturating_sub(step);
+                *since = since.saturating_sub(*pause);
             }
             self.decide(setup)?;
         }
@@ -327,20 +356,19 @@ impl World {
         {
             return Err("it moved although its original address was good");
         }
-        self.check_change(before, setup)?;
+        self.check_change(before, action == Action::Resume && is_only_voter, setup)?;
         if is_move || action == Action::Resume { self.decide(setup) } else { Ok(()) }
     }
 
     /// Checks the address that a start or an action has just put into DNS.
-    fn check_change(&mut self, before: Option<IpAddr>, setup: &Setup) -> Verdict {
+    fn check_change(&mut self, before: Option<IpAddr>, is_start: bool, setup: &Setup) -> Verdict {
         let Some(ip) = self.advertised().filter(|it| Some(*it) != before) else { return Ok(()) };
-        let is_first_time =
-            ip == SECOND && !std::mem::replace(&mut self.has_advertised_second, true);
+        let is_new = self.used.insert(ip);
+        let changes_interface = ip == SECOND || (before == Some(SECOND) && !is_start);
         // The only server has to start with some address.
-        let needs_callback = setup.role == Role::Member
-            || (setup.role == Role::LoneServer
-                && self.agent.as_ref().is_some_and(|it| it.first_address().is_some()));
-        if is_first_time && needs_callback && !self.machine.is_reachable_at(ip) {
+        let needs_callback =
+            setup.role == Role::Member || (setup.role == Role::LoneServer && !is_start);
+        if is_new && changes_interface && needs_callback && !self.machine.is_reachable_at(ip) {
             Err("it changed to an interface that no other agent reaches")
         } else if before == Some(self.original)
             && self.machine.good_addresses().contains(&self.original)
@@ -372,12 +400,17 @@ impl World {
         }
         let mut good = machine.good_addresses();
         good.retain(|ip| setup.rule != Rule::Literal || *ip == FIRST);
-        if !good.is_empty() && advertised.is_none_or(|ip| !good.contains(&ip)) {
+        if !good.is_empty()
+            && !machine.is_behind_nat[0]
+            && advertised.is_none_or(|ip| !good.contains(&ip))
+        {
             return Err("it is not at a usable address of the original interface");
         }
         let own = self.agent.as_ref().map(AddressState::advertised);
         if advertised.is_none()
-            && machine.connected().any(|(it, link)| Some(it.ip) == own && link == 0)
+            && machine
+                .connected()
+                .any(|(it, link)| Some(it.ip) == own && link == 0 && !machine.is_behind_nat[0])
         {
             return Err("it failed at an address that works");
         }
@@ -411,5 +444,5 @@ const EVENTS: [Event; 12] = [
 ];
 
 const NOW: Duration = SETTLING_TIME;
-const SHORT_PAUSE: Duration = Duration::from_secs(2);
-const SETTLED: Duration = Duration::from_secs(15);
+const SHORT_PAUSE: &[Duration] = &[Duration::from_secs(2)];
+const SETTLED: &[Duration] = &[Duration::MAX; 3];

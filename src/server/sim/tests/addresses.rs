@@ -150,7 +150,8 @@ async fn restart_advertises_neither_a_lost_literal_nor_an_unreachable_address() 
         }
         let summary = get(&cluster.server(), "internal/ui/overview").await.json().to_string();
         assert!(
-            summary.contains("lost its advertised address") && !summary.contains("open port"),
+            summary.contains(&format!("lost its advertised address {old}"))
+                && !summary.contains("open port"),
             "{summary}"
         );
         cluster.servers.net.heal();
@@ -175,7 +176,7 @@ async fn join_on_one_server_repairs_a_renumbered_site() {
         host.change_address(renumbered(host.ip()));
     }
     wait(15).await;
-    assert!(problems(&servers[0]).iter().any(|it| it.to_string().contains("`lictor join`")));
+    assert!(problems(&servers[0]).iter().any(|it| it.to_string().contains("`lictor join 10.")));
     for host in &hosts[1..] {
         send(&servers[0], &format!("PUT agent/join/{}", host.ip()), json!(null)).await;
     }
