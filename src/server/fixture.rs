@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use lictor_base::accept::Accept;
+use lictor_base::model::cluster::gossip_key::{GossipKey, KeyringOperation};
 use lictor_base::model::cluster::member::Member;
 use lictor_base::network::Network;
 use lictor_base::supervise::TaskGroup;
@@ -183,6 +184,11 @@ impl FixtureAgent {
     /// Returns the members of the LAN pool, with this agent first.
     pub(crate) fn members(&self) -> Arc<Vec<Member>> {
         self.handle.members.members()
+    }
+
+    pub(crate) fn gossip_keys(&self) -> Vec<GossipKey> {
+        let keyring = self.handle.members.apply_keyring_op_locally(&KeyringOperation::List);
+        keyring.map(|it| it.report.keys).unwrap_or_default()
     }
 
     pub(crate) fn problems(&self) -> &ProblemExchange {

@@ -215,9 +215,15 @@ impl HealthMonitor {
                 .net
                 .has_working_link([self.hosts.ip(host), leader.control.machine.host.ip()])
         };
-        let control = self.hosts.handle(host).map(|it| it.control);
-        control.is_some_and(|it| !it.process.is_suspended() && !it.terminate.is_cancelled())
-            && leaders.iter().all(has_link)
+        let Some(handle) = self.hosts.handle(host) else { return false };
+        // An agent that has missed a key rotation may not even find the leader's address.
+        let keys = handle.agent.gossip_keys();
+        let shares_key = |leader: &SimServer| {
+            keys.is_empty() || leader.agent.gossip_keys().iter().any(|it| keys.contains(it))
+        };
+        !handle.control.process.is_suspended()
+            && !handle.control.terminate.is_cancelled()
+            && leaders.iter().all(|it| has_link(it) && shares_key(it))
     }
 
     /// Returns the servers that consider themselves the leader.

@@ -187,6 +187,18 @@ async fn join_on_one_server_repairs_a_renumbered_site() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn expired_certificate_is_renewed_at_the_new_address_of_a_server() {
+    let cluster = TestCluster::start(1, Protection::Enrolled).await;
+    cluster.agents.kill(1);
+    cluster.servers.assign_new_ip(1);
+    wait(20).await;
+    cluster.agents.start(1).unwrap();
+    wait(3).await;
+    assert!(cluster.agent(1).agent.proposer().leader_contact().has_leader);
+}
+
 /// Checks that the agent moves to a new address and back, each within ten seconds.
 async fn assert_follows(cluster: &TestCluster, agent: &AgentHandle) {
     let old = register_and_renumber(agent).await;
