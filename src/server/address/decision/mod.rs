@@ -153,10 +153,6 @@ impl AddressState {
         }
     }
 
-    pub(super) fn advertised(&self) -> IpAddr {
-        self.advertised
-    }
-
     pub(super) fn origin(&self) -> Option<&Origin> {
         self.origin.as_ref()
     }
@@ -401,7 +397,7 @@ pub(crate) const SETTLING_TIME: Duration = Duration::from_secs(5);
 const PORT_DELAY: Duration = Duration::from_secs(10);
 
 /// The pause after a better address has failed its test.
-const RETRY_DELAY: Duration = Duration::from_mins(1);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) const EARLIER_ADDRESSES_MAX: usize = 8;
 

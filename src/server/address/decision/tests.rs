@@ -286,7 +286,7 @@ impl World {
 
     /// Returns the address that is in DNS.
     fn advertised(&self) -> Option<IpAddr> {
-        self.agent.as_ref().filter(|it| !it.is_withdrawn()).map(AddressState::advertised)
+        self.agent.as_ref().filter(|it| !it.is_withdrawn()).map(|it| it.advertised)
     }
 
     fn apply(&mut self, event: Event, setup: &Setup) -> Verdict {
@@ -406,7 +406,7 @@ impl World {
         {
             return Err("it is not at a usable address of the original interface");
         }
-        let own = self.agent.as_ref().map(AddressState::advertised);
+        let own = self.agent.as_ref().map(|it| it.advertised);
         if advertised.is_none()
             && machine
                 .connected()
