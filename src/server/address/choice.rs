@@ -46,34 +46,12 @@ impl<'a> AddressChoice<'a> {
         history: &AddressHistory,
     ) -> Result<(IpAddr, Option<String>), ServerError> {
         let allowed = self.allowed_addresses();
-        let original = history.origin.as_ref().and_then(|origin| {
-            let addresses = allowed.iter().copied().filter(|it| origin.includes(it));
-            self.select(addresses.collect(), [origin.address])
-        });
-        let has_carrier = |ip: &IpAddr| self.interfaces.find(*ip).is_some_and(|it| it.has_carrier);
-        let latest = history.latest.filter(|ip| allowed.iter().any(|it| it.ip == *ip));
-        let latest = latest.filter(|_| history.origin.is_some() || self.is_automatic());
-        let latest_working = latest.filter(has_carrier);
-        // A new address on the original interface needs a test first if the last one is elsewhere.
-        let is_elsewhere = |ip| {
-            history
-                .origin
-                .as_ref()
-                .zip(self.interfaces.find(ip))
-                .is_some_and(|(origin, own)| !origin.includes(&own))
-        };
-        let is_proven = |ip: IpAddr| {
-            history.origin.as_ref().is_some_and(|it| it.address == ip)
-                || !latest_working.is_some_and(is_elsewhere)
-        };
         let configured = self.config.advertise_addr.unwrap_or(self.config.bind_addr);
-        let (ip, reason) = match (original, latest_working.or(original).or(latest)) {
-            (Some(ip), _) if has_carrier(&ip) && is_proven(ip) => {
-                (ip, "it is on the interface that this agent used before")
-            }
-            (_, Some(ip)) => (ip, "this agent advertised it before"),
-            (_, None) if self.is_automatic() => choose_private_address(&allowed, self.sources)?,
-            (_, None) => (configured, ""),
+        let (ip, reason) = match self.find_previous(&allowed, history) {
+            Some(ip) if Some(ip) == history.latest => (ip, "this agent advertised it before"),
+            Some(ip) => (ip, "it is on the interface that this agent used first"),
+            None if self.is_automatic() => choose_private_address(&allowed, self.sources)?,
+            None => (configured, ""),
         };
         let explanation = if self.is_automatic() {
             let is_obvious = matches!(*allowed, [only] if !is_container_bridge(only.interface));
@@ -85,6 +63,25 @@ impl<'a> AddressChoice<'a> {
             format!("Advertising {ip} {others}: {reason}; set `advertise_addr` to use another")
         });
         Ok((ip, explanation))
+    }
+
+    /// Returns the one of the `allowed` addresses that the previous run recommends.
+    fn find_previous(
+        &self,
+        allowed: &[LocalAddress<'_>],
+        history: &AddressHistory,
+    ) -> Option<IpAddr> {
+        let latest = allowed.iter().find(|it| Some(it.ip) == history.latest);
+        let Some(origin) = &history.origin else {
+            return latest.filter(|_| self.is_automatic()).map(|it| it.ip);
+        };
+        let original = allowed.iter().copied().filter(|it| origin.includes(it));
+        let original = self.select(original.collect(), [origin.address]);
+        let own = original.and_then(|ip| self.interfaces.find(ip));
+        // An address that works elsewhere stays until a new one on the original interface is tested.
+        let is_proven = own.is_some_and(|it| it.has_carrier && it.ip == origin.address);
+        let elsewhere = latest.filter(|it| !is_proven && it.has_carrier && !origin.includes(it));
+        elsewhere.map(|it| it.ip).or(original).or(latest.map(|it| it.ip))
     }
 
     /// Returns the addresses to which the agent may move from `current`.
