@@ -87,7 +87,7 @@ pub use self::network::http::{HttpAddress, HttpConfig, UnixSocketPermissions};
 pub use self::network::join::{JoinSettings, SeedAddress};
 pub use self::network::join_provider::{AwsAddressType, AwsCredentials, AwsProvider, JoinProvider};
 pub use self::network::own_addresses::{AddressRule, AddressTemplates};
-pub use self::network::template::{AddressLifetime, LocalAddress, NetworkInterfaces};
+pub use self::network::template::{LocalAddress, NetworkInterfaces};
 pub use self::outline::{ConfigChange, ConfigOutline, ReloadOutcome};
 pub use self::schema::keys::is_supported_key;
 pub use self::security::encryption::GossipEncryption;

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use lictor_config::{AddressLifetime, AddressRule, Config, LocalAddress, NetworkInterfaces};
+use lictor_base::platform::interfaces::AddressLifetime;
+use lictor_config::{AddressRule, Config, LocalAddress, NetworkInterfaces};
 use serde::{Deserialize, Serialize};
 
 use crate::ServerError;

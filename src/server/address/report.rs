@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use lictor_agent::LocalView;
 use lictor_base::model::cluster::member::{Member, MemberTags};
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_config::{AddressLifetime, Config, HttpAddress, NetworkInterfaces};
+use lictor_base::platform::interfaces::AddressLifetime;
+use lictor_config::{Config, HttpAddress, NetworkInterfaces};
 
 use crate::address::decision::{AddressState, Obstacle};
 

@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::fmt::{self, Write};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use ipnet::IpNet;
 use lictor_base::model::limits::{INTERFACE_ADDRESSES_LISTED_MAX, INTERFACE_ADDRESSES_MAX};
+use lictor_base::platform::interfaces::{AddressLifetime, read_ipv6_lifetimes};
 use lictor_base::platform::net::default_route_interface;
 use nix::ifaddrs::{InterfaceAddress as Entry, getifaddrs};
 use nix::net::if_::InterfaceFlags;
@@ -42,17 +43,6 @@ pub struct LocalAddress<'a> {
     pub lifetime: AddressLifetime,
 }
 
-/// Says whether an address is expected to last. IPv4 addresses are always stable.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum AddressLifetime {
-    #[default]
-    Stable,
-    /// The address is temporary (RFC 8981), or has not passed duplicate address detection.
-    Transient,
-    /// Its preferred lifetime has ended (RFC 4862 §5.5.4).
-    Deprecated,
-}
-
 /// The interface flags that Go reports, with Go's names and in Go's order.
 pub(super) const FLAG_NAMES: [(&str, InterfaceFlags); 5] = [
     ("up", InterfaceFlags::IFF_UP),
@@ -67,9 +57,7 @@ impl NetworkInterfaces {
     #[must_use]
     pub fn read() -> Option<Self> {
         let entries = getifaddrs().ok()?;
-        // Only Linux has this table.
-        let table = fs_err::read_to_string("/proc/self/net/if_inet6").unwrap_or_default();
-        let lifetimes = parse_ipv6_lifetimes(&table);
+        let lifetimes = read_ipv6_lifetimes();
         // The kernel lists all interfaces, then all IPv4 addresses, then all IPv6 addresses.
         // Regroup them by interface.
         let mut positions: HashMap<Arc<str>, usize> = HashMap::new();
@@ -80,7 +68,8 @@ impl NetworkInterfaces {
             let next = positions.len();
             let position = *positions.entry(Arc::clone(&name)).or_insert(next);
             if let Some(net) = interface_network(&entry) {
-                let lifetime = lifetimes.get(&(&*name, net.addr())).copied().unwrap_or_default();
+                let lifetime =
+                    lifetimes.get(&(Arc::clone(&name), net.addr())).copied().unwrap_or_default();
                 let address = InterfaceAddress { name, flags: entry.flags, net, lifetime };
                 addresses.push((position, address));
             }
@@ -222,45 +211,10 @@ fn sockaddr_to_ip(address: &SockaddrStorage) -> Option<IpAddr> {
     v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
 }
 
-/// Parses the lines of `/proc/net/if_inet6`, and returns the lifetimes by interface and address.
-fn parse_ipv6_lifetimes(table: &str) -> HashMap<(&str, IpAddr), AddressLifetime> {
-    let rows = table.lines().filter_map(|line| {
-        let mut fields = line.split_whitespace();
-        let ip = Ipv6Addr::from_bits(u128::from_str_radix(fields.next()?, 16).ok()?);
-        let flags = u32::from_str_radix(fields.nth(3)?, 16).ok()?;
-        let lifetime = if flags & IFA_F_DEPRECATED != 0 {
-            AddressLifetime::Deprecated
-        } else if flags & (IFA_F_TEMPORARY | IFA_F_TENTATIVE) != 0 {
-            AddressLifetime::Transient
-        } else {
-            AddressLifetime::Stable
-        };
-        Some(((fields.next()?, ip.into()), lifetime))
-    });
-    rows.collect()
-}
-
-// The address flags of rtnetlink(7).
-const IFA_F_TEMPORARY: u32 = 0x01;
-const IFA_F_DEPRECATED: u32 = 0x20;
-const IFA_F_TENTATIVE: u32 = 0x40;
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::network::template::render_template;
-
-    #[test]
-    fn kernel_flags_give_the_lifetime() {
-        let table = "fd000000000000000000000000000001 02 40 00 80     eth0
-            fd000000000000000000000000000002 02 40 00 01     eth0
-            fd000000000000000000000000000003 02 40 00 c0     eth0
-            fd000000000000000000000000000004 02 40 00 21     eth0";
-        let lifetimes = parse_ipv6_lifetimes(table);
-        let found =
-            [1, 2, 3, 4].map(|it| lifetimes[&("eth0", [0xfd00, 0, 0, 0, 0, 0, 0, it].into())]);
-        assert_eq!(format!("{found:?}"), "[Stable, Transient, Transient, Deprecated]");
-    }
 
     #[test]
     fn only_templates_are_limited_to_the_first_addresses() {

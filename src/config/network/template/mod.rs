@@ -44,7 +44,7 @@ mod math;
 
 use lictor_base::model::limits::TEMPLATE_BYTES_MAX;
 
-pub use self::interfaces::{AddressLifetime, LocalAddress, NetworkInterfaces};
+pub use self::interfaces::{LocalAddress, NetworkInterfaces};
 
 pub(crate) fn is_template(text: &str) -> bool {
     text.contains("{{")

@@ -11,9 +11,10 @@ use std::sync::Arc;
 use expect_test::expect_file;
 use fs_err as fs;
 use lictor_base::model::limits::{TEMPLATE_BYTES_MAX, TEMPLATE_DEPTH_MAX};
+use lictor_base::platform::interfaces::AddressLifetime;
 use nix::net::if_::InterfaceFlags;
 
-use crate::network::template::interfaces::{AddressLifetime, FLAG_NAMES, InterfaceAddress};
+use crate::network::template::interfaces::{FLAG_NAMES, InterfaceAddress};
 use crate::network::template::{NetworkInterfaces, render_template};
 
 /// Parses interfaces from lines such as `interface eth0 up|broadcast 10.0.0.5/24 …` and

@@ -12,8 +12,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use lictor_base::platform::interfaces::AddressLifetime;
 use lictor_cluster::gossip::CallbackOutcome;
-use lictor_config::{AddressLifetime, AddressRule, LocalAddress};
+use lictor_config::{AddressRule, LocalAddress};
 
 use crate::address::choice::{AddressChoice, AddressHistory, Origin};
 
@@ -59,7 +60,7 @@ pub(super) struct Observation<'a> {
 
 /// A request for the caller. It adds the result to [`ProbeResults`], and asks for the decision again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Probe {
+pub(super) enum AddressProbe {
     /// Moves the sockets, if they are bound to a specific address.
     Listen(IpAddr),
     /// Connects to another agent from this address.
@@ -130,7 +131,7 @@ impl AddressState {
     }
 
     /// Returns what the agent has to do, or the probe whose result is needed first.
-    pub(super) fn decide(&mut self, host: Observation<'_>) -> Result<Action, Probe> {
+    pub(super) fn decide(&mut self, host: Observation<'_>) -> Result<Action, AddressProbe> {
         let own = host.choice.interfaces.find(self.advertised);
         self.update_origin(own);
         let Some(origin) = self.origin.clone() else { return Ok(Action::Stay) };
@@ -207,7 +208,7 @@ impl AddressState {
         host: Observation<'_>,
         origin: &Origin,
         own: LocalAddress<'_>,
-    ) -> Result<Action, Probe> {
+    ) -> Result<Action, AddressProbe> {
         let Some(better) = self.find_better(host.choice, origin, own) else {
             return Ok(self.stay(Status::Sound));
         };
@@ -248,7 +249,7 @@ impl AddressState {
     }
 
     /// Tries the original interface, then whether the address works after all, then other interfaces.
-    fn replace(&mut self, host: Observation<'_>, origin: &Origin) -> Result<Action, Probe> {
+    fn replace(&mut self, host: Observation<'_>, origin: &Origin) -> Result<Action, AddressProbe> {
         let replacements = host.choice.replacements(self.advertised);
         let mut obstacle = None;
         if let Some(ip) = self.select(host.choice, &replacements, |it| origin.includes(it)) {
@@ -295,7 +296,7 @@ impl AddressState {
         host: Observation<'_>,
         ip: IpAddr,
         is_familiar: bool,
-    ) -> Result<Result<(), Obstacle>, Probe> {
+    ) -> Result<Result<(), Obstacle>, AddressProbe> {
         // After a start, the agent may not have found its peers yet.
         if !is_familiar && (host.has_peers || self.status == Status::Unverified) {
             return host.verify(ip);
@@ -356,28 +357,28 @@ impl AddressState {
 }
 
 impl Observation<'_> {
-    fn listen(&self, ip: IpAddr) -> Result<Result<(), String>, Probe> {
-        find_result(&self.results.listens, ip).ok_or(Probe::Listen(ip))
+    fn listen(&self, ip: IpAddr) -> Result<Result<(), String>, AddressProbe> {
+        find_result(&self.results.listens, ip).ok_or(AddressProbe::Listen(ip))
     }
 
     /// Returns whether an address reaches the cluster, or need not.
-    fn connects(&self, ip: IpAddr) -> Result<bool, Probe> {
+    fn connects(&self, ip: IpAddr) -> Result<bool, AddressProbe> {
         if self.is_only_voter || !self.has_peers {
             return Ok(true);
         }
-        find_result(&self.results.connects, ip).ok_or(Probe::Connect(ip))
+        find_result(&self.results.connects, ip).ok_or(AddressProbe::Connect(ip))
     }
 
     /// Tests whether another agent reaches this one at `ip`. Older agents only accept a connection.
-    fn verify(&self, ip: IpAddr) -> Result<Result<(), Obstacle>, Probe> {
+    fn verify(&self, ip: IpAddr) -> Result<Result<(), Obstacle>, AddressProbe> {
         if let Err(error) = self.listen(ip)? {
             return Ok(Err(Obstacle::Unbound(error)));
         }
         let is_reached =
-            match find_result(&self.results.callbacks, ip).ok_or(Probe::Callback(ip))? {
+            match find_result(&self.results.callbacks, ip).ok_or(AddressProbe::Callback(ip))? {
                 CallbackOutcome::Unanswered => return Ok(Err(Obstacle::Isolated(ip))),
                 CallbackOutcome::Unsupported => {
-                    find_result(&self.results.connects, ip).ok_or(Probe::Connect(ip))?
+                    find_result(&self.results.connects, ip).ok_or(AddressProbe::Connect(ip))?
                 }
                 CallbackOutcome::Unreached => false,
                 CallbackOutcome::Reached => true,

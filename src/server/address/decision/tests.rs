@@ -240,13 +240,13 @@ impl Machine {
         (self.addresses().map(|(it, _)| it).collect(), Vec::from_iter(source.map(|(it, _)| it.ip)))
     }
 
-    fn run_probe(&self, probe: Probe, role: Role, results: &mut ProbeResults) {
+    fn run_probe(&self, probe: AddressProbe, role: Role, results: &mut ProbeResults) {
         match probe {
-            Probe::Listen(ip) => results.listens.push((ip, Ok(()))),
-            Probe::Connect(ip) => {
+            AddressProbe::Listen(ip) => results.listens.push((ip, Ok(()))),
+            AddressProbe::Connect(ip) => {
                 results.connects.push((ip, self.connected().any(|(it, _)| it.ip == ip)));
             }
-            Probe::Callback(ip) => {
+            AddressProbe::Callback(ip) => {
                 let outcome = match role {
                     _ if role == Role::Alone || self.connected().next().is_none() => {
                         CallbackOutcome::Unanswered
