@@ -124,7 +124,7 @@ impl GossipPool {
         let (foreign_sender, foreign_agent) = watch::channel(None);
         let allowed: Arc<[IpNet]> = options.allowed_networks.as_slice().into();
         let tasks = TaskTracker::new();
-        let mut task = PoolDriver {
+        let task = PoolDriver {
             membership,
             datacenter: options.datacenter.clone(),
             allowed: Arc::clone(&allowed),
@@ -151,14 +151,9 @@ impl GossipPool {
         };
         let (suspects, unreachable) = (task.suspects.subscribe(), task.unreachable.subscribe());
         let pruned = task.pruned.subscribe();
-        let (token, is_address_missing) =
-            (stop.clone(), Arc::clone(&task.fallback.is_address_missing));
+        let is_address_missing = Arc::clone(&task.fallback.is_address_missing);
         is_address_missing.store(options.local_member.tags.has_lost_address(), Ordering::Relaxed);
-        tasks.spawn(in_current_sim_process(async move {
-            let mut frame = TaskSupervisor::new("gossip", &token);
-            while frame.run_and_back_off_on_panic(task.run(&token)).await {}
-            task.save_member_file_on_shutdown().await;
-        }));
+        tasks.spawn(in_current_sim_process(supervise_driver(task, stop.clone())));
         let problems = watch::Sender::default();
         let callbacks = Callbacks::new(options, Arc::clone(&sockets.dialer));
         let handler = inbound::StreamHandler {
@@ -495,6 +490,12 @@ impl GossipPool {
     pub async fn wait_until_stopped(&self) {
         self.tasks.wait().await;
     }
+}
+
+async fn supervise_driver(mut driver: PoolDriver, stop: CancellationToken) {
+    let mut supervisor = TaskSupervisor::new("gossip", &stop);
+    while supervisor.run_and_back_off_on_panic(driver.run(&stop)).await {}
+    driver.save_member_file_on_shutdown().await;
 }
 
 /// Returns whether gossip is accepted from `source`. An empty list allows all addresses.

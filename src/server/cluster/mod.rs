@@ -12,6 +12,7 @@
 pub(crate) mod coordinates;
 
 pub(crate) mod pool;
+pub(crate) mod pool_kind;
 
 pub(crate) mod datacenters;
 
@@ -62,7 +63,8 @@ use crate::cluster::contacts::AgentContacts;
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::cluster::disconnects::{DisconnectCallback, DisconnectReceiver};
 use crate::cluster::join::PoolJoiner;
-use crate::cluster::pool::{PoolHandle, PoolKind};
+use crate::cluster::pool::PoolHandle;
+use crate::cluster::pool_kind::PoolKind;
 use crate::cluster::rpc_handler::ServerRpcHandler;
 use crate::cluster::sockets::{ClusterSockets, SocketRebinder};
 use crate::dns::DnsServer;

@@ -26,7 +26,8 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::sleep;
 
 use crate::cluster::discovery::SeedDiscovery;
-use crate::cluster::pool::{PoolHandle, PoolKind};
+use crate::cluster::pool::PoolHandle;
+use crate::cluster::pool_kind::PoolKind;
 use crate::cluster::sockets::RpcListener;
 use crate::dns::responder::DnsResponder;
 use crate::host::Host;

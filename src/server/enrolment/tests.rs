@@ -22,7 +22,8 @@ use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock;
-use crate::cluster::pool::{PoolHandle, PoolKind};
+use crate::cluster::pool::PoolHandle;
+use crate::cluster::pool_kind::PoolKind;
 use crate::cluster::unavailability::MachineRejection;
 use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateIssuer, CertificateRequest, RequestProof,
