@@ -121,6 +121,7 @@ pub use crate::telemetry::panics::install_panic_hook;
 /// # Errors
 /// Returns a [`ServerError`] if the agent cannot start. The error has not been printed yet.
 pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
+    lictor_base::platform::huge_pages::disable();
     let host = SystemHost::from_env();
     let loaded = load_config(sources)?;
     limit_workers(loaded.config.settings.cores_max.into());

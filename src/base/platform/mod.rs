@@ -12,6 +12,8 @@ pub mod fixture;
 
 pub mod host;
 
+pub mod huge_pages;
+
 pub mod interfaces;
 
 pub mod listeners;

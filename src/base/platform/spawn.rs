@@ -9,12 +9,15 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use tokio::process::{Child, Command};
 
+use crate::platform::huge_pages;
+
 /// Spawns `command`.
 ///
 /// # Errors
 /// Returns the system's error, preceded by its likely cause if that is a common mistake.
 pub fn spawn_program(command: &mut Command) -> io::Result<Child> {
-    command.spawn().map_err(|error| explain_spawn_error(command, error))
+    huge_pages::with_inherited_setting(|| command.spawn())
+        .map_err(|error| explain_spawn_error(command, error))
 }
 
 /// A program and its descendants. Dropping it kills all of them, unless the program has been reaped.
