@@ -470,6 +470,25 @@ class Certificates(ClusterTest):
         client.output("ip rule del dport 8300 prohibit")
         until(lambda: check().returncode == 0, "the end of the warning")
 
+    def test_running_client_renews_after_a_missed_rotation_but_not_for_lack_of_a_leader(self):
+        self.init(SERVER.replace(f'"{CERTIFICATE_TTL}s"', '"1h"') + " -init")
+        self.enrol_other_servers()
+        self.enrol_clients()
+        self.wait_for_voters()
+        client = self.clients[0]
+        client.output("ip rule add dport 8300 prohibit")
+        self.admin("operator ca rotate -now")
+        self.wait_for_generation(2, *self.servers, self.clients[1])
+        client.output("ip rule del dport 8300 prohibit")
+        self.wait_for_generation(2, client)
+        self.wait_for_writes(*self.members)
+
+        chain = client.certificate()["chain"]
+        for host in self.servers[1:]:
+            host.kill()
+        time.sleep(15)
+        self.assertEqual(client.certificate()["chain"], chain)
+
     def test_agents_that_miss_a_rotation_return(self):
         self.create_cluster()
         absent, earlier_tokens = (self.servers[2], self.clients[1]), []

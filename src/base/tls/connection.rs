@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use crate::model::config::tls::{Issuance, TlsFiles};
 use crate::network::TcpConnection;
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::contexts::{ALPN_HTTP1, ALPN_HTTP2, HttpProtocol, TlsContexts};
-use crate::tls::{AgentTls, ServerCertNames, clock_skew, issued};
+use crate::tls::{AgentTls, ServerCertNames, clock_skew, is_unknown_issuer, issued};
 
 /// A connection between two agents.
 pub enum AgentConnection {
@@ -234,6 +235,12 @@ impl AgentTls {
         self.connect_with(&contexts, config, stream, to).await
     }
 
+    /// Returns whether a server has presented a certificate from an unknown CA since the last call.
+    #[must_use]
+    pub fn take_unknown_issuer_flag(&self) -> bool {
+        self.0.has_met_unknown_issuer.swap(false, Ordering::Relaxed)
+    }
+
     async fn connect_with(
         &self,
         contexts: &TlsContexts,
@@ -254,6 +261,9 @@ impl AgentTls {
         };
         let handshake = TlsConnector::from(Arc::clone(config)).connect(name, stream).await;
         let stream = handshake.inspect_err(|error| {
+            if is_unknown_issuer(error) {
+                self.0.has_met_unknown_issuer.store(true, Ordering::Relaxed);
+            }
             let renews_itself = contexts.issuance() == Some(&Issuance::Enrolled);
             if let Some(message) = clock_skew::explain(error, renews_itself)
                 && self.0.clock_warnings.insert(to)

@@ -51,6 +51,7 @@ use std::fmt;
 use std::io;
 use std::mem::discriminant;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
@@ -84,6 +85,8 @@ struct AgentTlsInner {
     datacenters: ArcSwap<BTreeMap<SocketAddr, Datacenter>>,
     issued: Mutex<IssuedState>,
     clock_warnings: ClockWarnings,
+    /// Set when a server presents a certificate from an unknown CA.
+    has_met_unknown_issuer: AtomicBool,
     /// Also notifies its receivers when the trusted roots change.
     revoked_keys: watch::Sender<BTreeSet<Digest>>,
 }

@@ -29,7 +29,7 @@ use lictor_state::catalog::reply::Topic;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::catalog_access::CatalogAccess;
+use crate::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::cluster::ClusterContext;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::MachineRejection;
@@ -123,8 +123,7 @@ impl CertificateRenewer {
                 self.follow_catalog();
             }
             self.update_membership();
-            // Peers may be rejecting this agent because it has missed a rotation.
-            let is_cut_off = !self.catalog.proposer.leader_contact().has_leader;
+            let is_cut_off = self.may_have_missed_rotation();
             // Only a successful renewal ends a rejection.
             let is_doubtful = is_cut_off || self.members.rejection().is_some();
             let is_suspect =
@@ -146,6 +145,17 @@ impl CertificateRenewer {
                 () = sleep(if is_founding { TICK / 20 } else { TICK }) => {}
             }
         }
+    }
+
+    /// Returns whether an outdated certificate could be the reason why this agent has no leader. A client
+    /// agent that a server accepts needs other evidence, or thousands would renew during each outage.
+    fn may_have_missed_rotation(&self) -> bool {
+        let has_met_other_ca = self.tls.take_unknown_issuer_flag();
+        let is_accepted = match &self.catalog.backend {
+            CatalogBackend::Remote(remote) => !remote.cache.has_lost_all_servers(),
+            CatalogBackend::Raft(_) => false,
+        };
+        !self.catalog.proposer.leader_contact().has_leader && (has_met_other_ca || !is_accepted)
     }
 
     /// Sets the certificate's gauges, and reports an overdue renewal. Older servers read the tag.
@@ -429,5 +439,5 @@ const REQUEST_STAGGER: Duration = Duration::from_millis(200);
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// The time between renewals while this agent has no contact with a leader.
+/// The time between renewals while this agent may have missed a rotation.
 const CUT_OFF_DELAY: Duration = Duration::from_secs(5);
