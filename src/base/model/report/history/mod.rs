@@ -110,26 +110,30 @@ impl ChangeHistory {
 
 impl HistoryLog {
     /// Removes a quarter of the entries, so that no subject displaces another: first those that are
-    /// older than a day, then the older ones of the subjects that have the most. All subjects without
-    /// a failure or a maintenance count as one, and so do all that are deregistered.
+    /// older than a day, then the older ones of the subjects that have the most, then ordinary restarts.
+    /// All subjects without a failure or a maintenance count as one, and so do all that are deregistered.
     fn evict(&mut self, now: Now) {
-        let mut is_registered = BTreeMap::new();
+        let mut subjects = BTreeMap::<_, SubjectRecord>::new();
         for entry @ HistoryEntry { node, service, state, .. } in &self.entries {
             if !entry.is_definition_change() && state != HealthStatus::Passing.as_str() {
-                is_registered.insert((node, service), true);
-            } else if let Some(known) = is_registered.get_mut(&(node, service)) {
-                *known = state != "deregistered";
+                let record = subjects.entry((node, service)).or_default();
+                record.failures += usize::from(!record.is_failing);
+                (record.is_failing, record.is_deregistered) = (true, false);
+            } else if let Some(record) = subjects.get_mut(&(node, service)) {
+                record.is_deregistered = state == "deregistered";
+                record.is_failing &= entry.is_definition_change() && !record.is_deregistered;
             }
         }
         let (mut counts, mut ranked) = (BTreeMap::new(), Vec::new());
         for (age, entry) in self.entries.iter().rev().enumerate() {
-            let subject = is_registered.get_key_value(&(&entry.node, &entry.service));
-            let count = counts.entry(subject.map(|(key, it)| it.then_some(key))).or_insert(0);
-            ranked.push((
-                PROTECTED_AGE_MAX < now.since(entry.time),
-                *count / PROTECTED_ENTRIES,
-                age,
-            ));
+            let subject = subjects.get_key_value(&(&entry.node, &entry.service));
+            let group = subject.map(|(key, it)| (!it.is_deregistered).then_some(key));
+            let count = counts.entry(group).or_insert(0);
+            let is_old = PROTECTED_AGE_MAX < now.since(entry.time);
+            let is_restart = subject.is_some_and(|(_, it)| it.failures == 1 && !it.is_failing);
+            // After a mass failure, every subject is failing.
+            let has_failed_once = subject.is_none_or(|(_, it)| it.failures == 1);
+            ranked.push((is_old, *count / PROTECTED_ENTRIES, is_restart, has_failed_once, age));
             *count += 1;
         }
         let cutoff = *ranked.clone().select_nth_unstable(HISTORY_ENTRIES_MAX / 4 * 3).1;
@@ -143,6 +147,14 @@ impl HistoryLog {
             }
         }
     }
+}
+
+/// What a history says about one service on a node, or about the node itself.
+#[derive(Default)]
+struct SubjectRecord {
+    failures: usize,
+    is_failing: bool,
+    is_deregistered: bool,
 }
 
 impl HistoryEntry {

@@ -69,3 +69,19 @@ fn churn_of_other_services_hides_no_flapping() {
     }
     assert_eq!(history.take_unsaved(false).iter().filter(|it| it.id == "up").count(), 8);
 }
+
+#[test]
+fn deploy_of_many_machines_hides_neither_flapping_nor_a_lasting_failure() {
+    let history = ChangeHistory::default();
+    let on_node = |node: &str, state| HistoryEntry {
+        node: NodeName::new(node).unwrap(),
+        ..entry(0, HistoryKind::Check, node, state)
+    };
+    history.extend(["critical", "passing"].repeat(3).into_iter().map(|it| on_node("flaps", it)));
+    history.extend([on_node("down", "critical")]);
+    for number in 0..5_000 {
+        history.extend(["critical", "passing"].map(|it| on_node(&format!("n{number}"), it)));
+    }
+    let entries = history.take_unsaved(true);
+    assert_eq!(["flaps", "down"].map(|id| entries.iter().filter(|it| it.id == id).count()), [6, 1]);
+}

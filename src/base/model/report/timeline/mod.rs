@@ -6,6 +6,7 @@
 
 mod report;
 mod store;
+mod trim;
 
 use std::collections::BTreeMap;
 

@@ -161,7 +161,7 @@ impl Availability {
 }
 
 impl InstanceCounts {
-    fn state(self) -> AvailabilityState {
+    pub(super) fn state(self) -> AvailabilityState {
         match (self.in_dns, self.in_dns.saturating_add(self.maintenance) < self.instances) {
             (0, false) if 0 < self.maintenance => AvailabilityState::Maintenance,
             (0, _) => AvailabilityState::Down,

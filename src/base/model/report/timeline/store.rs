@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::model::check::FIRST_RUN_MAX;
 use crate::model::limits::{TIMELINE_EVENTS_MAX, TIMELINE_STEPS_MAX};
 use crate::model::name::ServiceName;
+use crate::model::report::timeline::trim::select_events;
 use crate::model::report::timeline::{EventKind, ServiceEvent, TimelineExtract, TimelineQuery};
 use crate::model::time::Now;
 
@@ -122,13 +123,14 @@ impl TimelineStore {
     ) -> TimelineExtract {
         let events = self.timelines.get(&query.service).into_iter().flat_map(Timeline::events);
         let (leaderless, events): (Vec<_>, Vec<_>) = events.partition(|it| it.is_leader_loss());
-        let mut events = events.into_iter().rev().filter(|it| query.from <= it.at.time);
+        let events = events.into_iter().filter(|it| query.from <= it.at.time);
+        let (events, is_truncated) = limit_count(events, TIMELINE_EVENTS_MAX);
         let mut extract = TimelineExtract {
             coverage: self.coverage.clone().into_iter().collect(),
             leaderless: leaderless.iter().map(|it| it.at.time).collect(),
             steps: BTreeMap::new(),
-            events: events.by_ref().take(TIMELINE_EVENTS_MAX).map(|it| (**it).clone()).collect(),
-            is_truncated: events.next().is_some(),
+            events: events.into_iter().cloned().collect(),
+            is_truncated,
         };
         let selected = self.timelines.iter().filter_map(|(name, timeline)| {
             let name = name.as_ref()?;
@@ -146,14 +148,15 @@ impl TimelineStore {
         selected.sort_by_key(|(_, timeline)| timeline.0.len());
         let mut remaining = TIMELINE_STEPS_MAX;
         for (waiting, (name, timeline)) in (1..=selected.len()).rev().zip(selected) {
-            let steps = || timeline.events().rev().filter_map(|it| Some((it.at, it.counts?)));
+            let steps: Vec<_> = timeline.events().filter(|it| it.counts.is_some()).collect();
             // One earlier step gives the counts at the start of the period.
-            let mut steps =
-                steps().take(steps().take_while(|(at, _)| query.from < at.time).count() + 1);
-            let newest: Vec<_> = steps.by_ref().take(remaining.div_ceil(waiting)).collect();
-            remaining -= newest.len();
-            extract.is_truncated |= steps.next().is_some();
-            extract.steps.extend((!newest.is_empty()).then(|| (name.clone(), newest)));
+            let first = steps.iter().rposition(|it| it.at.time <= query.from).unwrap_or(0);
+            let (steps, is_truncated) =
+                limit_count(steps.into_iter().skip(first), remaining.div_ceil(waiting));
+            let steps: Vec<_> = steps.iter().filter_map(|it| Some((it.at, it.counts?))).collect();
+            remaining -= steps.len();
+            extract.is_truncated |= is_truncated;
+            extract.steps.extend((!steps.is_empty()).then(|| (name.clone(), steps)));
         }
         extract
     }
@@ -169,12 +172,10 @@ impl TimelineStore {
         groups.sort_by_cached_key(|group| size_of(group));
         for (waiting, group) in (1..=groups.len()).rev().zip(groups) {
             let mut size = size_of(&group);
-            for Timeline(events) in group {
-                while remaining / waiting < size
-                    && let Some((_, bytes)) = events.pop_front()
-                {
-                    size -= bytes;
-                }
+            for timeline in group {
+                size -= timeline.bytes();
+                timeline.trim((remaining / waiting).saturating_sub(size));
+                size += timeline.bytes();
             }
             remaining -= size;
         }
@@ -203,6 +204,12 @@ impl Timeline {
         self.0.iter().map(|(_, bytes)| bytes).sum()
     }
 
+    fn trim(&mut self, bytes_max: usize) {
+        let events: Vec<_> = self.0.iter().map(|(event, bytes)| (&**event, *bytes)).collect();
+        let mut selected = select_events(&events, bytes_max).into_iter();
+        self.0.retain(|_| selected.next().unwrap_or_default());
+    }
+
     fn has_outage(&self) -> bool {
         let steps = || self.events().filter_map(|it| Some((it.at.time, it.counts?)));
         // The reader's `only_passing` may exclude the instances that warn.
@@ -222,6 +229,17 @@ impl Timeline {
                 is_removal(last) && last.at.time.since(first.at.time) < JOB_LIFETIME_MAX
             })
     }
+}
+
+/// Returns at most `count_max` of the events, newest first, and whether that has omitted any.
+fn limit_count<'a>(
+    events: impl Iterator<Item = &'a Arc<ServiceEvent>>,
+    count_max: usize,
+) -> (Vec<&'a ServiceEvent>, bool) {
+    let events: Vec<_> = events.map(|it| (&**it, 1)).collect();
+    let selected = events.iter().zip(select_events(&events, count_max)).rev();
+    let selected = selected.filter_map(|((event, _), is_selected)| is_selected.then_some(*event));
+    (selected.collect(), count_max < events.len())
 }
 
 fn is_removal(event: &ServiceEvent) -> bool {

@@ -206,3 +206,41 @@ fn instances_that_fail_open_in_one_command_never_leave_dns() {
         [EventKind::Changed; 2]
     );
 }
+
+/// Returns an outage of 12 s from which 60 instances return one by one, and then many restarts.
+fn outage_and_restarts(restarts: u64) -> impl Iterator<Item = ServiceEvent> {
+    let returns = (1..=60).map(|count| (32, count));
+    let restarts = (0..restarts).flat_map(|_| [(99, 59), (99, 60)]);
+    let steps = [(0, 60), (20, 0)].into_iter().chain(returns).chain(restarts);
+    steps.zip(0..).map(|((second, in_dns), number)| {
+        let mut event = step("web", second, in_dns, 60);
+        event.at.revision = Revision(number);
+        event
+    })
+}
+
+#[test]
+fn outage_outlasts_restarts_in_the_store_and_in_a_response() {
+    let full_store = store(&[(0, 100)], outage_and_restarts(5_000));
+    let mut large_store = TimelineStore::new(usize::MAX);
+    large_store.coverage.clone_from(&full_store.coverage);
+    outage_and_restarts(15_000).for_each(|it| large_store.insert(Arc::new(it), 100));
+    for store in [full_store, large_store] {
+        let periods = read(&[&store]);
+        assert!(periods.starts_with("Unknown 10, Down 12, Up 68;"), "{periods}");
+    }
+}
+
+#[test]
+fn flapping_outlasts_the_restarts_of_other_instances() {
+    let restart = |id: String, second| {
+        [(EventKind::Left, 9), (EventKind::Entered, 10)].map(|(kind, in_dns)| ServiceEvent {
+            kind,
+            id: id.clone(),
+            ..step("web", second, in_dns, 10)
+        })
+    };
+    let flapping = (0..3).flat_map(|second| restart("flaps".to_owned(), second));
+    let store = store(&[], flapping.chain((3..5_000).flat_map(|it| restart(it.to_string(), it))));
+    assert_eq!(store.events().filter(|it| it.id == "flaps").count(), 6);
+}
