@@ -46,8 +46,11 @@ export function dig() {
   watch('status/leader', {}, () => {});
 }
 
+/** An instance that does not fit into one message is in others, because each message has another selection. */
+export const isServed = report => ['told', 'over_limit'].includes(report?.verdict);
+
 export function verdict(report) {
-  if (report.verdict === 'told') return badge('passing', 'in DNS');
+  if (isServed(report)) return badge('passing', 'in DNS');
   return badge(isFailure(report) ? 'critical' : 'neutral', 'excluded');
 }
 

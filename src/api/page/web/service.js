@@ -6,7 +6,7 @@ import { pause, tryFetchJson } from './api.js';
 import { availabilityCard } from './availability.js';
 import { markHolds, sourceOf, watchService } from './catalog.js';
 import { consumersCard } from './consumers.js';
-import { verdict } from './dig.js';
+import { isServed, verdict } from './dig.js';
 import { h, show } from './dom.js';
 import { badge, checkList, failureOf, worstOf } from './health.js';
 import { list } from './list.js';
@@ -135,7 +135,7 @@ async function fetchVanished(service) {
 const keyOf = ({ Node, Service }) => JSON.stringify([Node.Node, Service.ID]);
 
 /** @param {Row} row */
-const isInDns = row => row.dns?.verdict === 'told';
+const isInDns = row => isServed(row.dns);
 
 /**
  * The DNS verdict needs `agent:read`. Without it, the checks decide.
@@ -197,7 +197,7 @@ function stateBadges(rows, isUncertain = false) {
 
 /** @param {Row} row */
 function dnsCell({ dns, addressVerdict = '' }) {
-  const isSrvOnly = dns?.verdict === 'told' && ['standby', 'distant'].includes(addressVerdict);
+  const isSrvOnly = isServed(dns) && ['standby', 'distant'].includes(addressVerdict);
   return dns && [verdict(dns), isSrvOnly && [' ', chips([`${addressVerdict}: SRV only`])]];
 }
 
