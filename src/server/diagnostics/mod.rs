@@ -157,7 +157,10 @@ impl ClusterDiagnostics {
 
     /// Returns whether a server has accepted the report.
     async fn report_to_any_server(&self, report: &DiagnosticsRequest) -> bool {
-        for server in self.proposer.cluster_status().peers {
+        // On a client agent, `leader` is its current server, to which it already has a connection.
+        let mut status = self.proposer.cluster_status();
+        status.peers.sort_by_key(|it| Some(it.id) != status.leader);
+        for server in status.peers {
             if self.query_server::<()>(server.address, report).await.is_ok() {
                 return true;
             }
