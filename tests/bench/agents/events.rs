@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -29,7 +30,8 @@ struct Benchmark {
 pub(crate) async fn measure(options: BenchOptions, gossip: &Handle) -> io::Result<()> {
     let (site, mut tasks) = (Site::start_servers(&options)?, JoinSet::new());
     let (pool, tls) = (LightPool::start(gossip, &mut tasks)?, site.client_tls()?);
-    let fleet = Arc::new(Fleet { options, pool, tls, tally: Mutex::default() });
+    let (tally, has_daily_traffic) = (Mutex::default(), AtomicBool::new(false));
+    let fleet = Arc::new(Fleet { options, pool, tls, tally, has_daily_traffic });
     let writer = LightAgent::new(&fleet, Machine(u16::MAX));
     let mut bench = Benchmark { site, fleet, writer, changes: 0, tasks };
     println!("| | {} agents |\n|---|---|", bench.fleet.options.agents);
@@ -37,6 +39,7 @@ pub(crate) async fn measure(options: BenchOptions, gossip: &Handle) -> io::Resul
     let first_term = bench.term().await;
     bench.start_cold().await?;
     bench.rest().await?;
+    bench.begin_ordinary_day().await?;
     bench.make_single_changes().await?;
     bench.deploy().await?;
     print_row("elections up to here", bench.term().await - first_term);
@@ -76,7 +79,8 @@ impl Benchmark {
         self.wait_for_dns(|_| true).await?;
         self.wait_for_silence().await?;
         print_row("until all agents are up to date and idle (s)", started.elapsed().as_secs_f64());
-        let instances = f64::from(agents) * f64::from(self.fleet.options.instances);
+        let BenchOptions { instances, daemons, .. } = self.fleet.options;
+        let instances = f64::from(agents) * f64::from(instances + daemons);
         let bytes = self.writer.measure_prefetch().await as f64;
         self.check_row("prefetch per instance (bytes)", bytes / instances, 100.0)
     }
@@ -98,12 +102,35 @@ impl Benchmark {
         )
     }
 
+    /// The daily traffic continues during all later events.
+    async fn begin_ordinary_day(&self) -> io::Result<()> {
+        let seconds = f64::from(self.fleet.options.seconds);
+        self.fleet.has_daily_traffic.store(true, Ordering::Relaxed);
+        // The first reports fill the servers' lists of consumers.
+        sleep(Duration::from_secs_f64(seconds / 2.0)).await;
+        let (cpu, _) = (self.site.server_cpu(), self.take_tally());
+        sleep(Duration::from_secs_f64(seconds)).await;
+        let (cpu, tally) = (self.cpu_per_server_since(cpu), self.take_tally());
+        let Tally { lookup_reports, coordinates, outputs, response_bytes, .. } = tally;
+        print_row("ordinary day, lookup reports per second", lookup_reports as f64 / seconds);
+        print_row("writes per second", (coordinates + outputs) as f64 / seconds);
+        let agents_per_server = f64::from(self.fleet.options.agents) / f64::from(SERVERS);
+        print_row(
+            "an agent's CPU time at its server (µs/s)",
+            cpu / seconds / agents_per_server * 1e6,
+        );
+        // The agent that has written the output receives its own node.
+        let bytes = self.per_agent(response_bytes) / outputs.max(1) as f64;
+        self.check_row("new output of one check, per agent (bytes)", bytes, 100.0)
+    }
+
     async fn make_single_changes(&mut self) -> io::Result<()> {
         let (mut lags, mut sizes) = (Vec::new(), Vec::new());
         for _ in 0..5 {
             let (write, tally) = self.change_and_wait().await?;
             lags.push(find_longest_lag(&[write], &tally) * 1e3);
-            sizes.extend(tally.updates.iter().map(|it| it.bytes as f64));
+            let updates = tally.updates.iter().filter(|it| it.includes(write.0));
+            sizes.extend(updates.map(|it| it.bytes as f64));
             // A server refills its burst of responses in this time.
             sleep(Duration::from_micros(200) * self.fleet.options.agents.into()).await;
         }
@@ -146,7 +173,10 @@ impl Benchmark {
             self.wait_for_healthy_servers().await?;
         }
         print_row("a server restarts, until a change has reached all (s)", longest);
-        self.wait_for_silence().await
+        self.fleet.has_daily_traffic.store(false, Ordering::Relaxed);
+        self.wait_for_silence().await?;
+        self.fleet.has_daily_traffic.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     async fn lose_zone(&mut self) -> io::Result<()> {
@@ -188,10 +218,7 @@ impl Benchmark {
         let (revision, started) = self.change().await?;
         let has_all = async || {
             let tally = lock(&self.fleet.tally);
-            let updates = tally
-                .updates
-                .iter()
-                .filter(|it| it.old_revision < revision && revision <= it.revision);
+            let updates = tally.updates.iter().filter(|it| it.includes(revision));
             usize::from(self.fleet.options.agents) <= updates.count()
         };
         self.wait_until("all have received a change", has_all).await?;

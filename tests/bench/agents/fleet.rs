@@ -3,7 +3,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -36,6 +36,7 @@ pub(crate) struct Fleet {
     pub(crate) pool: Arc<LightPool>,
     pub(crate) tls: AgentTls,
     pub(crate) tally: Mutex<Tally>,
+    pub(crate) has_daily_traffic: AtomicBool,
 }
 
 #[derive(Default)]
@@ -45,6 +46,10 @@ pub(crate) struct Tally {
     /// The agents that have completed their first prefetch, or were refused it.
     pub(crate) prefetched: u16,
     pub(crate) responses: usize,
+    pub(crate) response_bytes: usize,
+    pub(crate) lookup_reports: usize,
+    pub(crate) coordinates: usize,
+    pub(crate) outputs: usize,
     /// Each update of `web` that an agent has received.
     pub(crate) updates: Vec<Update>,
 }
@@ -56,9 +61,15 @@ pub(crate) struct Update {
     pub(crate) bytes: usize,
 }
 
+impl Update {
+    pub(crate) fn includes(&self, revision: u64) -> bool {
+        self.old_revision < revision && revision <= self.revision
+    }
+}
+
 pub(crate) struct LightAgent {
-    machine: Machine,
-    fleet: Arc<Fleet>,
+    pub(crate) machine: Machine,
+    pub(crate) fleet: Arc<Fleet>,
     client: RpcClient<MachineDialer>,
     failovers: AtomicUsize,
 }
@@ -121,11 +132,12 @@ impl LightAgent {
             }
         };
         let register = async {
-            for slot in 0..options.instances {
-                let service = self.machine.service(slot, options.agents);
+            let own = (0..options.instances).map(|it| self.machine.service(it, options.agents));
+            for service in own.chain((0..options.daemons).map(|it| format!("daemon-{it}"))) {
                 while self.write(self.machine.registration(&service, 0)).await.is_none() {}
             }
             lock(tally).registered += 1;
+            self.send_daily_traffic().await;
         };
         tokio::join!(announce, register, self.subscribe());
         // A machine without power does not close its connections.
@@ -157,11 +169,16 @@ impl LightAgent {
         bytes
     }
 
-    /// Follows the agent's own node, `web` and eight small services, until the machine loses power.
+    /// Returns `web` and eight small services.
+    pub(crate) fn list_queried_services(&self) -> impl Iterator<Item = String> {
+        let small = (1..9).map(|slot| self.machine.service(slot, self.fleet.options.agents));
+        [WEB.to_owned()].into_iter().chain(small)
+    }
+
+    /// Follows the agent's own node and the services that it queries, until the machine loses power.
     async fn subscribe(&self) {
         let Fleet { options, pool, tally, .. } = &*self.fleet;
-        let small = (1..9).map(|slot| self.machine.service(slot, options.agents));
-        let keys = [WEB.to_owned()].into_iter().chain(small).map(|it| json!({"service": it}));
+        let keys = self.list_queried_services().map(|it| json!({"service": it}));
         let keys = keys.chain([json!({"node": self.machine.name()})]);
         let mut known: Vec<(ExcerptKey, u64)> =
             keys.filter_map(|key| Some((serde_json::from_value(key).ok()?, 0))).collect();
@@ -174,8 +191,11 @@ impl LightAgent {
                 }
                 None => (SUBSCRIPTION_WAIT_MAX, Some(&prefetch)),
             };
-            let Some((response, _)) = self.fetch(&known, patience, wanted).await else { continue };
+            let Some((response, size)) = self.fetch(&known, patience, wanted).await else {
+                continue;
+            };
             lock(tally).responses += 1;
+            lock(tally).response_bytes += size;
             for (index, (key, old)) in known.iter_mut().enumerate() {
                 let excerpt = response.changed.iter().find(|(changed, _)| changed == key);
                 let read = excerpt.and_then(|(_, it)| Some((read_revision(it)?, it.len())));
@@ -218,7 +238,7 @@ impl LightAgent {
             json!({
                 "rules": Authorizer::allow_all().node_and_service_rules(), "known": known,
                 "instances_max": if is_compact { PREFETCH_INSTANCES_DEFAULT } else { 10_000 },
-                "after": pass.as_ref().map(|(_, cursor)| cursor),
+                "after": pass.as_ref().map(|(_, cursor)| cursor), "ignores_output": is_compact,
             })
         });
         let request = encode_message(&Request { known, patience, prefetch, is_compact });
@@ -227,7 +247,12 @@ impl LightAgent {
         Some((decode_message(&body).ok()?, body.len()))
     }
 
-    async fn call(&self, method: RpcMethod, body: Bytes, timeout: Duration) -> Option<Bytes> {
+    pub(crate) async fn call(
+        &self,
+        method: RpcMethod,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Option<Bytes> {
         let server = address(self.machine.server(self.failovers.load(Ordering::Relaxed)), 8300);
         let call = RpcCall { method, body, timeout, connect_timeout: Duration::from_secs(1) };
         let response = self.client.call(server, call).await;

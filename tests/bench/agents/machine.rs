@@ -67,10 +67,7 @@ impl Machine {
                 "tagged_addresses": {"lan": ip, "lan_ipv4": ip, "wan": ip, "wan_ipv4": ip},
             },
             "service": {"id": service, "name": service, "port": 8080, "tags": [format!("v{version}"), "http"]},
-            "checks": [{
-                "id": format!("service:{service}"), "name": format!("Service '{service}' check"),
-                "service_id": service, "status": "passing",
-            }],
+            "checks": [passing_check(service, "")],
         })
     }
 
@@ -81,6 +78,13 @@ impl Machine {
         socket.set_nodelay(true)?;
         socket.connect(to).await
     }
+}
+
+pub(crate) fn passing_check(service: &str, output: &str) -> Value {
+    json!({
+        "id": format!("service:{service}"), "name": format!("Service '{service}' check"),
+        "service_id": service, "status": "passing", "output": output,
+    })
 }
 
 pub(crate) const WEB: &str = "web";

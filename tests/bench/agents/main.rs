@@ -8,7 +8,7 @@
 //! It creates its own network namespace. All processes share the same cores, so the times are longer
 //! than those of a site in which each server has its own machine.
 //!
-//! Suggested reading order: `events`, `site`, `fleet`, then `gossip`.
+//! Suggested reading order: `events`, `site`, `fleet`, `day`, then `gossip`.
 
 #![expect(clippy::disallowed_methods, reason = "a bench reads the clock")]
 #![expect(clippy::print_stdout, reason = "a benchmark prints its results")]
@@ -26,6 +26,8 @@ mod machine;
 
 mod fleet;
 
+mod day;
+
 mod gossip;
 
 use std::os::unix::process::CommandExt as _;
@@ -37,7 +39,7 @@ use clap::Parser;
 use lictor_base::platform::files::raise_open_file_limit;
 use tokio::runtime::Builder;
 
-/// Measures a large site through its cold start, rest, a deploy, restarts and the loss of a third.
+/// Measures a large site through its cold start, rest, an ordinary day, a deploy, restarts and the loss of a third.
 #[derive(Parser, Clone, Debug)]
 #[command(name = "agents")]
 #[expect(clippy::struct_excessive_bools, reason = "these are independent flags")]
@@ -48,7 +50,10 @@ struct BenchOptions {
     /// Number of instances per light agent
     #[arg(long, default_value_t = 10)]
     instances: u16,
-    /// Duration of the rest and of the deploy
+    /// Number of further services that run on every machine
+    #[arg(long, default_value_t = 0)]
+    daemons: u16,
+    /// Duration of the rest, of the ordinary day and of the deploy
     #[arg(long, default_value_t = 20)]
     seconds: u32,
     /// Seconds after which an event counts as unfinished
