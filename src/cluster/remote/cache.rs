@@ -4,7 +4,7 @@
 //! one blocking call open, which returns when any cached entry changes. Later queries are therefore
 //! answered locally, without polling.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::limits::{
-    ALIASED_NODES_MAX, CATCH_UP_TIMEOUT, EXCERPTS_MAX, EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT,
-    PREFETCH_FALLBACK_AFTER,
+    ALIASED_NODES_MAX, CATCH_UP_TIMEOUT, EXCERPT_CACHE_BYTES_MAX, EXCERPTS_MAX,
+    EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT, PREFETCH_FALLBACK_AFTER,
 };
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Revision;
@@ -34,8 +34,6 @@ use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, encode_message};
 use crate::remote::outage::OutageTracker;
-use crate::remote::outdated::ExcerptAge;
-use crate::remote::pack::decode_excerpt;
 use crate::remote::prefetch::{PrefetchScope, PrefetchState, Prefetcher};
 use crate::remote::state::{self, CatalogCacheState, RestoredCache};
 
@@ -72,8 +70,8 @@ pub enum SubscribeOutcome {
     Cached,
     /// The entry does not exist. This is not cached, because clients can query arbitrary names.
     Absent,
-    /// The service has too many instances to be cached, so queries for it must be forwarded to a
-    /// server.
+    /// The service has too many instances, or does not fit into the cache. Queries for it must be
+    /// forwarded to a server.
     TooLarge,
 }
 
@@ -100,6 +98,8 @@ pub(super) struct CatalogCacheInner {
     pub(super) method: RpcMethod,
     pub(super) reader: ViewReader,
     pub(super) state: Mutex<CatalogCacheState>,
+    /// Set while an update locks `state`. DNS reads it instead.
+    pub(super) before_update: Mutex<Option<(Duration, Option<Arc<OutageBaseline>>)>>,
     /// Notified to cancel and restart the long-polling subscription call, for example because a
     /// newly cached service must be added to it.
     pub(super) resubscribe: Notify,
@@ -151,6 +151,8 @@ impl CatalogCache {
             excerpts,
             pinned: pinned.iter().cloned().collect(),
             keys_max: EXCERPTS_MAX,
+            bytes_max: EXCERPT_CACHE_BYTES_MAX,
+            forwarded: BTreeMap::new(),
             publisher,
             contact,
             revision_min,
@@ -180,6 +182,7 @@ impl CatalogCache {
             method,
             reader,
             state: Mutex::new(state),
+            before_update: Mutex::default(),
             resubscribe: Notify::new(),
             in_flight: Mutex::default(),
             first_refresh: SetOnce::new_with(is_empty.then_some(())),
@@ -229,11 +232,14 @@ impl CatalogCache {
     }
 
     /// Returns the time since the last confirmation and, during and shortly after an outage, the
-    /// state before it. DNS needs both for each batch of queries, so they share one lock.
+    /// state before it. DNS needs both for each batch of queries.
     #[must_use]
     pub fn age_and_outage_baseline(&self) -> (Duration, Option<Arc<OutageBaseline>>) {
-        let mut state = lock(&self.shared.state);
-        (state.contact.age(), state.outage.baseline())
+        let before_update = lock(&self.shared.before_update).clone();
+        before_update.unwrap_or_else(|| {
+            let mut state = lock(&self.shared.state);
+            (state.contact.age(), state.outage.baseline())
+        })
     }
 
     pub fn set_node_failure_timeout(&self, timeout: Duration) {
@@ -337,6 +343,9 @@ impl CatalogCache {
             {
                 return Ok(copied);
             }
+            if state.forwarded.contains_key(key) && !self.has_lost_all_servers() {
+                return Ok(SubscribeOutcome::TooLarge);
+            }
         }
         // If this agent has prefetched the service, accept only a server that has reached the
         // revision of that data, because a lagging server might report the service as absent.
@@ -348,7 +357,7 @@ impl CatalogCache {
             return Ok(outcome);
         }
         let copied =
-            lock(&self.shared.state).cache_from_prefetched_data(key, self.now(), &self.shared);
+            self.update(|state| state.cache_from_prefetched_data(key, self.now(), &self.shared));
         if let Some(outcome) = copied {
             self.shared.resubscribe.notify_one();
             return Ok(outcome);
@@ -485,64 +494,6 @@ impl CatalogCache {
     ) -> Result<Bytes, RpcError> {
         let CatalogCacheInner { transport, route, .. } = &*self.shared;
         route.call_and_track_reachability(&**transport, server, method, body, timeout).await
-    }
-
-    /// Applies the changed services, nodes and tokens of a response in order, and returns the
-    /// outcome for the last one.
-    ///
-    /// Returns `None` if the request must be retried, for example because another response was
-    /// applied in the meantime.
-    pub(super) fn apply_subscription_response(
-        &self,
-        request: &SubscribeRequest,
-        mut answer: SubscribeResponse,
-    ) -> Option<SubscribeOutcome> {
-        let now = self.now();
-        let mut state = lock(&self.shared.state);
-        // A first fetch accepts an outdated server, whose age is not that of the other entries.
-        let is_subscription = request.level.is_some();
-        let confirms_all = answer.age.is_none() && !state.is_ahead_of(&answer);
-        if state.switch == ClusterSwitch::None && (is_subscription || confirms_all) {
-            state.contact.record_response(answer.age);
-            state.track_outage();
-        }
-        if !answer.changed.is_empty() || answer.prefetch.is_some() {
-            state.revision_min = state.revision_min.max(answer.revision);
-        }
-        state.command_level = answer.level.unwrap_or(CommandLevel::CURRENT);
-        // The servers that have this level also accept the full number of keys.
-        if Some(CommandLevel::TAKEOVER) <= answer.level {
-            state.keys_max = EXCERPTS_MAX;
-        }
-        state.apply_prefetch_page(request, &mut answer, &self.shared);
-        if answer.has_other_digest {
-            state.handle_rejected_digest(request);
-        }
-        let mut last = Some(SubscribeOutcome::Cached);
-        // A response has the order of its request.
-        let mut requested = request.known.iter();
-        for (key, excerpt) in std::mem::take(&mut answer.changed) {
-            let excerpt = decode_excerpt(&excerpt)?;
-            let in_flight = requested.find(|(in_flight, _)| *in_flight == key);
-            let known = in_flight.map_or(Revision(0), |(_, known)| *known);
-            // After a write, the subscription and the writer's own fetch both deliver the change.
-            if known != Revision(0)
-                && state.excerpts.base_revision_for_request(&key) == excerpt.revision
-            {
-                last = Some(SubscribeOutcome::Cached);
-                continue;
-            }
-            let age = (known == Revision(0))
-                .then(|| state.compare_with_known_data(&key, &excerpt, &answer));
-            last = Some(match age {
-                Some(ExcerptAge::Outdated) => return None,
-                Some(ExcerptAge::Deleted) => SubscribeOutcome::Absent,
-                Some(ExcerptAge::Usable) | None => {
-                    state.apply_excerpt_to_cache(&key, known, excerpt, now, &self.shared)?
-                }
-            });
-        }
-        last
     }
 
     #[cfg(test)]

@@ -51,7 +51,14 @@ impl ExcerptEncoder {
         }
         let revision = view.revision_for_cache_key(key);
         let add_digest = |it| Excerpt { digest: view.digest_for_cache_key(key), ..it };
-        let Some(service) = find_large_service(view, key) else {
+        let service = find_service(view, key);
+        if format == ExcerptFormat::Compact
+            && let Some(service) = service.filter(|it| view.is_service_current(it, known))
+        {
+            let delta = view.delta_since(service, known, 0);
+            return encode_message(&add_digest(Excerpt { revision, delta, ..Excerpt::default() }));
+        }
+        let Some(service) = service.filter(|it| LARGE_SERVICE_MIN <= it.instances.len()) else {
             let excerpt = add_digest(view.collect_for_client_cache(key, known));
             return encode_or_refuse(Some(excerpt), revision);
         };
@@ -105,9 +112,9 @@ fn encode_or_refuse(excerpt: Option<Excerpt>, revision: Revision) -> Bytes {
     encoded.filter(|it| it.len() <= EXCERPTS_BYTES_MAX).unwrap_or_else(refuse)
 }
 
-fn find_large_service<'v>(view: &'v View, key: &ExcerptKey) -> Option<&'v Arc<ServiceEntry>> {
+fn find_service<'v>(view: &'v View, key: &ExcerptKey) -> Option<&'v Arc<ServiceEntry>> {
     let ExcerptKey::Service(name) = key else { return None };
-    view.service(name.folded()).filter(|it| LARGE_SERVICE_MIN <= it.instances.len())
+    view.service(name.folded())
 }
 
 fn build_global_token_excerpt(view: &View, key: &ExcerptKey) -> Excerpt {

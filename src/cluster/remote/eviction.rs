@@ -1,14 +1,40 @@
-//! Decides which entries leave a client agent's catalog cache. The agent's own data never does.
+//! Decides which entries enter and leave a client agent's catalog cache. The agent's own data stays.
 
-use lictor_base::model::limits::{EXCERPT_CACHE_BYTES_MAX, EXCERPT_IDLE_MAX};
+use std::time::Duration;
+
+use lictor_base::model::limits::EXCERPT_IDLE_MAX;
+use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
-use lictor_state::catalog::ExcerptKey;
+use lictor_state::catalog::{Excerpt, ExcerptKey};
 
 use crate::remote::cache::CatalogCacheInner;
+use crate::remote::excerpts::estimate_bytes;
 use crate::remote::state::CatalogCacheState;
 
 impl CatalogCacheState {
+    /// Returns whether a downloaded entry may be cached. A large service displaces only unused
+    /// entries, because services that are queried in turn would otherwise keep evicting each other.
+    pub(super) fn admit(
+        &mut self,
+        key: &ExcerptKey,
+        excerpt: &Excerpt,
+        now: Now,
+        shared: &CatalogCacheInner,
+    ) -> bool {
+        if !matches!(key, ExcerptKey::Service(_)) || self.excerpts.revision(key) != Revision(0) {
+            return true;
+        }
+        let bytes = excerpt.nodes.iter().map(estimate_bytes).sum();
+        let fits = bytes <= self.bytes_max / 100 || bytes <= self.available_bytes(now, shared);
+        if fits {
+            self.forwarded.remove(key);
+        } else {
+            self.forwarded.insert(key.clone(), (bytes, now));
+        }
+        fits
+    }
+
     /// Evicts the least recently used entries other than `new`, if the cache exceeds a limit.
     pub(super) fn evict_excess_entries(
         &mut self,
@@ -20,7 +46,7 @@ impl CatalogCacheState {
         }
         for key in self.list_evictable_keys(Now(u64::MAX), shared) {
             // The margin lets one scan of the cache serve many insertions.
-            if self.is_within_percent_of_limits(98) {
+            if self.is_within_percent_of_limits(PERCENT_AFTER_EVICTION) {
                 break;
             }
             if Some(&key) != new {
@@ -40,6 +66,13 @@ impl CatalogCacheState {
                 }
             }
         }
+        if !self.forwarded.is_empty() {
+            let available = self.available_bytes(now, shared);
+            // A service may have shrunk or gone, which only another download shows.
+            self.forwarded.retain(|_, (bytes, downloaded)| {
+                available < *bytes && now.since(*downloaded) < EXCERPT_IDLE_MAX
+            });
+        }
         self.publish_view_without_waking();
     }
 
@@ -51,9 +84,17 @@ impl CatalogCacheState {
         self.excerpts.len() < before
     }
 
+    /// Returns the memory that is free, or that holds entries which have not been used recently.
+    fn available_bytes(&self, now: Now, shared: &CatalogCacheInner) -> usize {
+        let keys = self.list_evictable_keys(now, shared);
+        let unused = keys.iter().map(|it| self.excerpts.bytes_if_unused_for(it, UNUSED_AFTER, now));
+        let usable = self.bytes_max / 100 * PERCENT_AFTER_EVICTION + unused.sum::<usize>();
+        usable.saturating_sub(self.excerpts.estimated_bytes())
+    }
+
     fn is_within_percent_of_limits(&self, percent: usize) -> bool {
         self.excerpts.len() * 100 <= self.keys_max * percent
-            && self.excerpts.estimated_bytes() <= EXCERPT_CACHE_BYTES_MAX / 100 * percent
+            && self.excerpts.estimated_bytes() <= self.bytes_max / 100 * percent
     }
 
     fn list_evictable_keys(
@@ -72,6 +113,11 @@ impl CatalogCacheState {
         keys
     }
 }
+
+const PERCENT_AFTER_EVICTION: usize = 98;
+
+/// This exceeds the usual intervals of monitoring.
+const UNUSED_AFTER: Duration = Duration::from_secs(600);
 
 /// Servers before 0.16.0 accept 2,048 keys, including the pinned ones that are not cached yet.
 const OLDER_SERVER_KEYS_MAX: usize = 1_500;

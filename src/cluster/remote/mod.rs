@@ -42,6 +42,8 @@ mod cache;
 
 mod state;
 
+mod response;
+
 mod tasks;
 
 mod cluster_switch;

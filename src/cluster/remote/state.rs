@@ -1,7 +1,7 @@
 //! Applies server responses to a client agent's catalog cache, makes the resulting `View` visible
 //! to readers, and tracks the changes that are not yet in the cache file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::OutageBaseline;
+use lictor_state::catalog::delta::InstanceDelta;
 use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Topic;
@@ -31,6 +32,9 @@ pub(super) struct CatalogCacheState {
     pub(super) pinned: BTreeSet<ExcerptKey>,
     /// The number of entries that the servers accept in a subscription.
     pub(super) keys_max: usize,
+    pub(super) bytes_max: usize,
+    /// The large services that did not fit, each with its size and the time of its download.
+    pub(super) forwarded: BTreeMap<ExcerptKey, (usize, Now)>,
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
     /// The highest revision of a server whose data the agent has cached. The entries' own revisions
@@ -113,6 +117,7 @@ impl CatalogCacheState {
         if is_new && is_absent && !self.pinned.contains(key) {
             return Some(SubscribeOutcome::Absent);
         }
+        let is_same = excerpt.delta.as_ref().is_some_and(InstanceDelta::is_empty);
         let change = ExcerptChange::new(key.clone(), known, Some(excerpt.clone()));
         let was_replaced = excerpt.follows_restore || self.excerpts.is_entry_outdated(key);
         let had_mismatch = self.excerpts.has_mismatch(key);
@@ -125,7 +130,12 @@ impl CatalogCacheState {
             // The view can now answer for the node, even if its data has not changed.
             changes.topics.insert(Topic::Node(name.clone()));
         }
-        self.queue_change_for_cache_file(change, shared);
+        if is_same && shared.file.is_some() {
+            // A newer revision alone can wait for the next write.
+            self.unwritten.excerpts.push(change);
+        } else {
+            self.queue_change_for_cache_file(change, shared);
+        }
         self.publisher.publish_changes(self.excerpts.view(), &changes);
         if was_replaced && shared.own_keys.contains(key) {
             // Anti-entropy last compared the local services with this agent's node in a previous

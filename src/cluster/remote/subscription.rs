@@ -19,7 +19,7 @@ use crate::remote::baseline::BaselineCache;
 use crate::remote::encoder::{ExcerptEncoder, ExcerptFormat};
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message, encode_message};
 use crate::remote::pacing::ResponsePacer;
-use crate::remote::prefetch::{self, PageBuilder};
+use crate::remote::prefetch::PageBuilder;
 
 /// The origin of a subscription, which determines the data that it can see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,12 +158,12 @@ fn is_download(request: &SubscribeRequest) -> bool {
 }
 
 fn has_changes(view: &View, request: &SubscribeRequest) -> bool {
-    request.prefetch.as_ref().is_some_and(|it| it.known != prefetch::last_change_revision(view))
+    request.prefetch.as_ref().is_some_and(|it| !view.are_all_services_current(it.known))
         || has_changed_keys(view, request)
 }
 
 fn has_changed_keys(view: &View, request: &SubscribeRequest) -> bool {
-    request.known.iter().any(|(key, known)| view.revision_for_cache_key(key) != *known)
+    request.known.iter().any(|(key, known)| !view.is_excerpt_current(key, *known))
 }
 
 /// Returns whether the agent's data differs although its revisions are current. If one of them is not,
@@ -175,6 +175,9 @@ fn has_other_digest(view: &View, request: &SubscribeRequest) -> bool {
 
 /// Collects the data of each subscribed key whose revision differs from the agent's, up to the
 /// response size limit, and the next page of prefetched services.
+///
+/// A service with only new output causes no response, but gets its new revision in the next one.
+/// Otherwise the agent would download it again from a server that has restarted since.
 fn collect_changes(
     view: &View,
     shared: &SharedSubscriberState,
@@ -231,12 +234,11 @@ async fn wait_for_revision(reader: &ViewReader, revision: Revision) -> bool {
 
 fn list_topics(request: &SubscribeRequest) -> Vec<Topic> {
     let keys = request.known.iter().map(|(key, _)| match key {
-        ExcerptKey::Service(name) => Topic::Service(name.clone()),
+        ExcerptKey::Service(name) => Topic::Instances(name.clone()),
         ExcerptKey::Node(name) => Topic::Node(name.clone()),
         ExcerptKey::Token(_) => Topic::Acl,
     });
-    let tables = [Topic::Nodes, Topic::Services, Topic::Checks];
-    if request.prefetch.is_some() { keys.chain(tables).collect() } else { keys.collect() }
+    keys.chain(request.prefetch.is_some().then_some(Topic::Discovery)).collect()
 }
 
 /// The start of a refusal by which client agents recognize an older server's lower limit.

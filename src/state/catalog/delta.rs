@@ -8,6 +8,7 @@ use lictor_base::model::number::Revision;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::excerpt::{NodeExcerpt, group_by_node};
+use crate::catalog::new_output::OutputChanges;
 use crate::catalog::state::{Catalog, ServiceEntry};
 
 /// The difference between two versions of a service.
@@ -43,6 +44,10 @@ impl Catalog {
         known: Revision,
         count_max: usize,
     ) -> Option<InstanceDelta> {
+        let instance_count = service.instances.len();
+        if self.is_service_current(service, known) {
+            return Some(InstanceDelta { instance_count, ..InstanceDelta::default() });
+        }
         let log = service.changes.0.as_ref()?;
         if known < log.since.max(self.tables.restored) || service.revision < known {
             return None;
@@ -61,11 +66,16 @@ impl Catalog {
             }
         }
         let changed = group_by_node(changed.into_iter()).collect();
-        Some(InstanceDelta { changed, removed, instance_count: service.instances.len() })
+        Some(InstanceDelta { changed, removed, instance_count })
     }
 }
 
 impl InstanceDelta {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.changed.is_empty() && self.removed.is_empty()
+    }
+
     /// Updates the nodes of a service, which may already include some of the changes. Returns each
     /// affected node with its previous data.
     pub fn apply(
@@ -109,9 +119,10 @@ impl ServiceEntry {
         key: (NodeName, ServiceId),
         revision: Revision,
     ) {
-        let since = self.revision;
-        self.revision = since.max(revision);
-        if revision < since || since == Revision(0) || self.instances.len() < LARGE_SERVICE_MIN {
+        let (since, is_older) = (self.revision_without_output(), revision < self.revision);
+        (self.revision, self.output_changes) =
+            (self.revision.max(revision), OutputChanges::default());
+        if is_older || since == Revision(0) || self.instances.len() < LARGE_SERVICE_MIN {
             self.changes.0 = None;
             return;
         }

@@ -16,6 +16,7 @@ use lictor_base::model::service::Service;
 
 use crate::catalog::delta::ChangeLog;
 use crate::catalog::digest::LazyDigest;
+use crate::catalog::new_output::{OutputChanges, differs_only_in_output};
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
 
 impl Catalog {
@@ -43,7 +44,8 @@ impl Catalog {
             let entry = NodeEntry { revision, node, services, checks, node_checks, digest };
             self.nodes.insert(name.clone(), Arc::new(entry));
         }
-        self.edit_node_instances(&name, revision, |instance| instance.node = Arc::clone(node));
+        let edit = Edit { revision, is_only_output: false };
+        self.edit_node_instances(&name, edit, |instance| instance.node = Arc::clone(node));
     }
 
     /// Removes a node. Its services and checks must already have been removed.
@@ -97,6 +99,7 @@ impl Catalog {
                 prioritized_instances,
                 revision,
                 changes: ChangeLog::default(),
+                output_changes: OutputChanges::default(),
                 digest: LazyDigest::default(),
             };
             self.services.insert(name, Arc::new(service_entry));
@@ -125,16 +128,19 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         let before = entry.checks.insert(check.id.clone(), Arc::clone(check));
         entry.record_change(revision);
+        let is_only_output = self.tables.checks <= revision
+            && before.as_ref().is_some_and(|before| differs_only_in_output(before, check));
+        let edit = Edit { revision, is_only_output };
         // If the check moved to another service, remove it from the old service's list.
         let service_id_of =
             |check: &Arc<Check>| check.service.as_ref().map(|service| service.id.clone());
         if let Some(before) = before.filter(|before| service_id_of(before) != service_id_of(check))
         {
-            self.edit_list_containing_check(&before, revision, |checks| {
+            self.edit_list_containing_check(&before, edit, |checks| {
                 remove_check_by_id(checks, &before.id);
             });
         }
-        self.edit_list_containing_check(check, revision, |checks| upsert_check(checks, check));
+        self.edit_list_containing_check(check, edit, |checks| upsert_check(checks, check));
     }
 
     pub(in crate::catalog) fn remove_check(
@@ -147,7 +153,8 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         let Some(check) = entry.checks.remove(id) else { return };
         entry.record_change(revision);
-        self.edit_list_containing_check(&check, revision, |checks| remove_check_by_id(checks, id));
+        let edit = Edit { revision, is_only_output: false };
+        self.edit_list_containing_check(&check, edit, |checks| remove_check_by_id(checks, id));
     }
 
     /// Calls `change` on the list that holds `check`: the checks of its service instance or, for a
@@ -155,12 +162,17 @@ impl Catalog {
     fn edit_list_containing_check(
         &mut self,
         check: &Check,
-        revision: Revision,
+        edit: Edit,
         change: impl FnOnce(&mut Vec<Arc<Check>>),
     ) {
+        if edit.is_only_output {
+            self.output_changes.extend(self.tables.checks, edit.revision);
+        } else {
+            self.output_changes = OutputChanges::default();
+        }
         let node = &check.node;
         if let Some(service) = &check.service {
-            self.edit_instance(node, &service.id, revision, |instance| {
+            self.edit_instance(node, &service.id, edit, |instance| {
                 change(&mut instance.service_checks);
             });
             return;
@@ -169,21 +181,16 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         change(Arc::make_mut(&mut entry.node_checks));
         let checks = Arc::clone(&entry.node_checks);
-        self.edit_node_instances(node, revision, |instance| {
+        self.edit_node_instances(node, edit, |instance| {
             instance.node_checks = Arc::clone(&checks);
         });
     }
 
     /// Applies `change` to every instance on a node.
-    fn edit_node_instances(
-        &mut self,
-        node: &NodeName,
-        revision: Revision,
-        change: impl Fn(&mut Instance),
-    ) {
+    fn edit_node_instances(&mut self, node: &NodeName, edit: Edit, change: impl Fn(&mut Instance)) {
         let Some(entry) = self.nodes.get(node).cloned() else { return };
         for id in entry.services.keys() {
-            self.edit_instance(node, id, revision, &change);
+            self.edit_instance(node, id, edit, &change);
         }
     }
 
@@ -192,7 +199,7 @@ impl Catalog {
         &mut self,
         node: &NodeName,
         id: &ServiceId,
-        revision: Revision,
+        edit: Edit,
         change: impl FnOnce(&mut Instance),
     ) {
         let Some(service) = self.nodes.get(node).and_then(|entry| entry.services.get(id)) else {
@@ -206,7 +213,12 @@ impl Catalog {
             change(Arc::make_mut(instance));
             service_entry.digest.add_instance(instance);
         }
-        service_entry.record_change(key, revision);
+        if edit.is_only_output && service_entry.revision <= edit.revision {
+            service_entry.output_changes.extend(service_entry.revision, edit.revision);
+            service_entry.revision = edit.revision;
+        } else {
+            service_entry.record_change(key, edit.revision);
+        }
     }
 
     /// Removes an instance from the service and address indexes.
@@ -246,6 +258,14 @@ impl Catalog {
             self.node_addresses.remove(&(ip, node.name.clone()));
         }
     }
+}
+
+/// Describes a change of existing instances.
+#[derive(Clone, Copy)]
+struct Edit {
+    revision: Revision,
+    /// Whether client agents' copies of the instances stay the same.
+    is_only_output: bool,
 }
 
 impl NodeEntry {

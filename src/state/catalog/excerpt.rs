@@ -182,7 +182,7 @@ fn node_with_services_and_checks(entry: &Arc<NodeEntry>) -> NodeExcerpt {
 
 /// Strips a check's output, notes, definition and settings. They make up most of its size, and only
 /// users and the node's own agent read them. A text that marks the check's cause remains.
-fn strip_check_details(check: &Arc<Check>) -> Arc<Check> {
+pub(in crate::catalog) fn strip_check_details(check: &Arc<Check>) -> Arc<Check> {
     if check.output.is_empty()
         && check.notes.is_empty()
         && check.definition.is_none()

@@ -51,9 +51,13 @@ impl Catalog {
         let node_rows = |entry: &Arc<NodeEntry>| 1 + entry.services.len() + entry.checks.len();
         let rows = match topic {
             Topic::Nodes | Topic::Coordinates => self.nodes.len(),
-            Topic::Services | Topic::Checks => self.nodes().take(limit + 1).map(node_rows).sum(),
+            Topic::Services | Topic::Checks | Topic::Discovery => {
+                self.nodes().take(limit + 1).map(node_rows).sum()
+            }
             Topic::Node(name) => self.nodes.get(name).map_or(0, node_rows),
-            Topic::Service(name) => self.services.get(name).map_or(0, |it| it.instances.len()),
+            Topic::Service(name) | Topic::Instances(name) => {
+                self.services.get(name).map_or(0, |it| it.instances.len())
+            }
             Topic::KeyPrefix(prefix) | Topic::KeyTree(prefix) => {
                 self.kv_pairs_with_prefix(prefix.as_bytes()).take(limit + 1).count()
                     + self.tombstones_with_prefix(prefix.as_bytes()).take(limit + 1).count()

@@ -52,6 +52,8 @@ pub mod delta;
 
 pub mod digest;
 
+mod new_output;
+
 pub mod coordinates;
 
 pub mod prepared;

@@ -226,6 +226,10 @@ pub enum Topic {
     Services,
     /// An instance of this service, its node or its checks changed.
     Service(ServiceName),
+    /// Like `Service`, but new output of a check does not count.
+    Instances(ServiceName),
+    /// Any node, service or check changed in more than a check's output.
+    Discovery,
     Checks,
     Key(KvKey),
     /// A key with this prefix changed. `Changes` lists only the changed keys themselves; the

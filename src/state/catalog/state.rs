@@ -29,6 +29,7 @@ use crate::catalog::coordinates::NodeCoordinates;
 use crate::catalog::delta::ChangeLog;
 use crate::catalog::digest::LazyDigest;
 use crate::catalog::failover::FailoverRecords;
+use crate::catalog::new_output::OutputChanges;
 use crate::catalog::pki::Pki;
 use crate::catalog::prepared::CompiledQuery;
 use crate::catalog::zones::DynamicZone;
@@ -91,6 +92,8 @@ pub struct Catalog {
     /// applied twice.
     pub(in crate::catalog) update_receipts: OrdMap<UpdateReceipt, UpdateOutcome>,
     pub(in crate::catalog) tables: TableRevisions,
+    /// The range that ends at `tables.checks`.
+    pub(in crate::catalog) output_changes: OutputChanges,
 }
 
 pub type NodeTable = OrdMap<NodeName, Arc<NodeEntry>>;
@@ -213,6 +216,7 @@ pub struct ServiceEntry {
     /// large service need not visit every instance.
     pub prioritized_instances: usize,
     pub(in crate::catalog) changes: ChangeLog,
+    pub(in crate::catalog) output_changes: OutputChanges,
     pub(in crate::catalog) digest: LazyDigest,
 }
 

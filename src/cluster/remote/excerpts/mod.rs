@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::name::{NodeName, ServiceId};
@@ -46,6 +47,8 @@ struct CachedExcerpt {
     /// Set while the data must be downloaded in full, because it may not be the current servers'.
     is_outdated: bool,
     nodes: BTreeMap<NodeName, NodeExcerpt>,
+    /// The estimated memory of `nodes`.
+    bytes: usize,
     /// The digest of `nodes`.
     digest: Digest,
     /// Whether the latest update has left other data than its server has.
@@ -117,6 +120,7 @@ impl ExcerptStore {
                 revision: Revision(0),
                 is_outdated: false,
                 nodes: BTreeMap::new(),
+                bytes: 0,
                 digest: Digest::default(),
                 has_mismatch: false,
                 grants: None,
@@ -135,6 +139,10 @@ impl ExcerptStore {
         let [removed, added] =
             [&before, &after].map(|nodes| nodes.values().map(|it| it.digest(key)).sum::<Digest>());
         cached.digest = cached.digest - removed + added;
+        let [freed, taken] =
+            [&before, &after].map(|nodes| nodes.values().map(estimate_bytes).sum::<usize>());
+        cached.bytes = cached.bytes + taken - freed;
+        self.bytes = self.bytes + taken - freed;
         let has_mismatch = match excerpt.digest {
             Some(expected) => cached.digest != expected,
             None => instance_count.is_some_and(|expected| cached.instance_count() != expected),
@@ -148,6 +156,7 @@ impl ExcerptStore {
     pub(super) fn remove(&mut self, key: &ExcerptKey) -> Changes {
         let Some(removed) = self.entries.remove(key) else { return Changes::default() };
         self.names.remove(key);
+        self.bytes -= removed.bytes;
         self.replace_nodes(key, [&removed.nodes, &BTreeMap::new()], Revision(0))
     }
 
@@ -266,6 +275,12 @@ impl ExcerptStore {
         self.bytes
     }
 
+    pub(super) fn bytes_if_unused_for(&self, key: &ExcerptKey, time: Duration, now: Now) -> usize {
+        let is_unused =
+            |it: &&CachedExcerpt| !it.accessed.is_set() && time <= now.since(it.accessed_at);
+        self.entries.get(key).filter(is_unused).map_or(0, |it| it.bytes)
+    }
+
     /// Returns the keys whose last access was at `until` or earlier, least recently used first.
     pub(super) fn least_recently_used(&self, until: Now) -> Vec<ExcerptKey> {
         let mut entries: Vec<_> =
@@ -323,8 +338,6 @@ impl ExcerptStore {
     }
 
     fn update_index(&mut self, key: &ExcerptKey, name: &NodeName, change: InstanceChange<'_>) {
-        self.bytes += change.after.map_or(0, estimate_bytes);
-        self.bytes -= change.before.map_or(0, estimate_bytes);
         let keys = self.keys_by_node.entry(name.clone()).or_default();
         if change.after.is_some() {
             keys.insert(key.clone());
@@ -424,10 +437,12 @@ fn restore_check_notes_and_output(check: &Arc<Check>, full: Option<&Arc<Check>>)
         return Arc::clone(full);
     }
     let Check { notes, output, definition, settings, .. } = (**full).clone();
-    Arc::new(Check { notes, output, definition, settings, ..(**check).clone() })
+    // New output advances the revision only in the data of the node.
+    let modify_revision = full.modify_revision.max(check.modify_revision);
+    Arc::new(Check { notes, output, definition, settings, modify_revision, ..(**check).clone() })
 }
 
-fn estimate_bytes(node: &NodeExcerpt) -> usize {
+pub(super) fn estimate_bytes(node: &NodeExcerpt) -> usize {
     (1 + node.services.len()) * OBJECT_OVERHEAD_BYTES + encode_message(node).len()
 }
 

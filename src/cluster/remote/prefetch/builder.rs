@@ -17,7 +17,6 @@ use crate::remote::message::encode_message;
 use crate::remote::pack::{PackCache, PackKind};
 use crate::remote::prefetch::page::{
     Cutoff, PrefetchPage, PrefetchRequest, ServiceDelta, hash_service_revisions,
-    last_change_revision,
 };
 
 #[derive(Default)]
@@ -59,8 +58,14 @@ impl PageBuilder {
         // The server does not know whether a changed service was below the agent's cutoff.
         let base = if request.cutoff.is_some() { Revision(0) } else { request.known };
         let (end, mut bytes) = (NodeName::new(END_OF_SERVICE).ok(), 0);
+        let restored = view.table_revisions().restored;
         for (revision, service) in services {
-            if *revision <= request.known && is_below(service, request.cutoff.as_ref()) {
+            let changed = if request.ignores_output {
+                service.revision_without_output().max(restored)
+            } else {
+                *revision
+            };
+            if changed <= request.known && is_below(service, request.cutoff.as_ref()) {
                 continue;
             }
             let sent_until = match &request.after {
@@ -113,7 +118,7 @@ impl PageBuilder {
 
     fn select(&self, view: &View, request: &PrefetchRequest) -> Arc<Selection> {
         let (revision, &PrefetchRequest { ref rules, instances_max, .. }) =
-            (last_change_revision(view), request);
+            (view.discovery_revision(), request);
         if let Some(last) = &*lock(&self.last_selection)
             && (last.revision, last.instances_max, &last.rules) == (revision, instances_max, rules)
         {

@@ -28,7 +28,7 @@ use lictor_state::acl::CatalogRules;
 use tokio::time::Instant;
 
 pub(super) use self::builder::PageBuilder;
-pub(super) use self::page::{PrefetchPage, PrefetchRequest, last_change_revision};
+pub(super) use self::page::{PrefetchPage, PrefetchRequest};
 pub(super) use self::store::PrefetchStore;
 
 /// Determines which services a client agent prefetches.
@@ -174,6 +174,7 @@ impl Prefetcher {
             known: self.store.known,
             after: self.store.next_page_cursor().cloned(),
             cutoff: self.store.cutoff.clone(),
+            ignores_output: true,
         };
         // Ask the server to long-poll only once all services have been prefetched. Until then the
         // agent needs an immediate response, which is also how it detects an older server that
@@ -203,9 +204,16 @@ impl Prefetcher {
         }
         self.due = Instant::now() + pause;
         let has_changes = self.store.is_changed_by(&page);
+        // A newer revision alone is not worth a write of the cache file.
+        let needs_saving = self.store.is_changed_beyond_revision_by(&page);
         let is_incremental = self.store.known != Revision(0);
         self.pass_bytes += if is_incremental { page.size_bytes() } else { 0 };
-        if !self.store.apply_page_and_verify_checksum(page.clone()) || self.detect_mismatch(&page) {
+        if !self.store.apply_page_and_verify_checksum(page.clone()) {
+            // A newer server may have omitted revisions, so this is no evidence of wrong data.
+            self.refetch_all_services();
+            return PrefetchChange::Reset;
+        }
+        if self.detect_mismatch(&page) {
             self.refetch_all_services();
             return PrefetchChange::Mismatch;
         }
@@ -227,7 +235,7 @@ impl Prefetcher {
         {
             self.enter_state(PrefetchState::Delayed);
         }
-        if has_changes { PrefetchChange::Page(page) } else { PrefetchChange::None }
+        if needs_saving { PrefetchChange::Page(page) } else { PrefetchChange::None }
     }
 
     /// Returns whether the digest has begun to differ after `page`. If it still differs after a full

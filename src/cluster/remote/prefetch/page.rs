@@ -5,7 +5,6 @@ use bytes::Bytes;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_state::acl::CatalogRules;
-use lictor_state::catalog::View;
 use lictor_state::catalog::digest::Digest;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +21,10 @@ pub(in crate::remote) struct PrefetchRequest {
     /// The services that the agent lacks at the revision `known`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::remote) cutoff: Option<Cutoff>,
+    /// Whether the server may omit the services whose checks have only new output. Agents up to 0.18.0
+    /// need their revisions for the `checksum`.
+    #[serde(default)]
+    pub(in crate::remote) ignores_output: bool,
 }
 
 /// The size and the name of the first service that exceeds `instances_max`, if the services are
@@ -35,7 +38,7 @@ pub(super) type PrefetchCursor = (ServiceName, NodeName);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(in crate::remote) struct PrefetchPage {
-    /// The [`last_change_revision`] of the server's catalog.
+    /// The `discovery_revision` of the server's catalog.
     pub(super) revision: Revision,
     /// Replaces `cutoff` if either side runs 0.17.0 or older. The page then contains no services.
     pub(super) is_over_limit: bool,
@@ -48,8 +51,9 @@ pub(in crate::remote) struct PrefetchPage {
     /// the others. Only set in the last response of an update, and only if a service may have been
     /// removed.
     pub(super) all: Option<Vec<ServiceName>>,
-    /// A hash of the revisions of all services that the request's ACL rules can read. The agent
-    /// compares it with its own copy, and fetches all services again on a mismatch.
+    /// A hash of the revisions of all services that the request's ACL rules can read. An agent that
+    /// gets or knows no `digest` compares it with its own copy, and fetches all services again on a
+    /// mismatch.
     pub(super) checksum: u64,
     /// The sum of the digests of those services. Servers up to 0.18.0 omit this field.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,13 +97,6 @@ impl ServiceDelta {
         let rows = self.changed.iter().map(|(_, row)| row).chain(&self.packed).chain(&self.patch);
         names.chain(rows.map(Bytes::len)).sum()
     }
-}
-
-/// Returns the revision of the last change to any node, service or check. It is at least 1, because
-/// in a request zero means that the agent has prefetched nothing.
-pub(in crate::remote) fn last_change_revision(view: &View) -> Revision {
-    let tables = view.table_revisions();
-    tables.nodes.max(tables.services).max(tables.checks).max(tables.restored).max(Revision(1))
 }
 
 /// Hashes the service revisions. A mismatch shows that an agent's prefetched services come from

@@ -80,9 +80,14 @@ impl PrefetchStore {
         page.revision != self.known || self.pass.is_some() || page.cutoff != self.cutoff
     }
 
+    pub(super) fn is_changed_beyond_revision_by(&self, page: &PrefetchPage) -> bool {
+        let is_empty = page.services.is_empty() && page.all.is_none() && page.cutoff == self.cutoff;
+        self.is_changed_by(page) && (!is_empty || self.pass.is_some())
+    }
+
     /// Applies one server response with changed services. Returns `false` if the stored services
     /// then do not match the server's checksum, which is verified only if the update fits into a
-    /// single response.
+    /// single response and has no digest.
     pub(in crate::remote) fn apply_page_and_verify_checksum(&mut self, page: PrefetchPage) -> bool {
         let is_only_page = self.pass.is_none() && page.next.is_none();
         let pass_revision =
@@ -102,6 +107,7 @@ impl PrefetchStore {
             None => (self.known, self.cutoff) = (pass_revision, self.pass_cutoff.take()),
         }
         !is_only_page
+            || page.digest.is_some()
             || hash_service_revisions(self.services.values().map(|it| it.revision)) == page.checksum
     }
 

@@ -84,3 +84,33 @@ async fn large_cache_sends_short_calls_after_changes_and_during_an_outage() {
     assert!(agent.format_services().contains("s7: s7 warning"));
     agent.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn large_service_is_forwarded_until_another_is_unused_or_the_servers_fail() {
+    let (cluster, names) = (FakeCluster::new(), ["a", "b", "c"]);
+    for (node, name) in (0..20).flat_map(|node| names.map(|name| (node, name))) {
+        cluster.register(&format!("n{node}"), name, "passing");
+    }
+    let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(100)).await;
+    // Two of the services fit.
+    agent.cache.shared.state.lock().unwrap().bytes_max = 220_000;
+    let is_cached = async |name| {
+        agent.cache.subscribe(&service_key(name)).await.unwrap() == SubscribeOutcome::Cached
+    };
+    for round in 0..15 {
+        assert!(is_cached("a").await && is_cached("b").await && !is_cached("c").await);
+        sleep(Duration::from_secs(60)).await;
+        assert!(round == 0 || cluster.response_bytes.load(Ordering::Relaxed) < 500);
+        cluster.take_response_bytes();
+    }
+    for _ in 0..11 {
+        assert!(is_cached("b").await);
+        sleep(Duration::from_secs(60)).await;
+    }
+    assert!(is_cached("c").await && is_cached("b").await && !is_cached("a").await);
+
+    cluster.set_servers_up(false);
+    sleep(Duration::from_secs(3)).await;
+    assert!(is_cached("a").await);
+    agent.stop().await;
+}

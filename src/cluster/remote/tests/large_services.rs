@@ -17,8 +17,15 @@ pub(super) fn cluster_with_instances(count: usize) -> Arc<FakeCluster> {
 impl TestClientAgent {
     #[track_caller]
     pub(super) fn assert_has_current_web(&self, cluster: &FakeCluster) {
-        let list =
-            |it: &Catalog| it.collect_for_client_cache(&service_key("web"), Revision(0)).nodes;
+        let list = |catalog: &Catalog| {
+            let mut nodes =
+                catalog.collect_for_client_cache(&service_key("web"), Revision(0)).nodes;
+            // A write that changes nothing else in the copy still advances this revision.
+            for check in nodes.iter_mut().flat_map(|it| &mut it.checks) {
+                Arc::make_mut(check).modify_revision = Revision(0);
+            }
+            nodes
+        };
         assert_eq!(list(&self.cache.reader().load()), list(&cluster.catalog.lock().unwrap()));
     }
 }

@@ -2,7 +2,7 @@
 //! that were never queried before.
 
 use fastrand::Rng;
-use lictor_base::model::limits::PREFETCH_FALLBACK_AFTER;
+use lictor_base::model::limits::{PREFETCH_FALLBACK_AFTER, SUBSCRIPTION_WAIT_MAX};
 use lictor_state::acl::{AccessLevel, Authorizer, DefaultPolicy, NamedResource, RuleSet};
 use lictor_state::catalog::fixture::random_command;
 
@@ -373,4 +373,54 @@ async fn query_for_a_failed_node_does_not_revive_its_prefetched_instances() {
         assert_eq!(agent.format_services(), "web: n1 critical\n");
         keys.reverse();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_output_causes_no_response_and_no_write() {
+    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+    let print = |node: &str, service: &str, output: u32| {
+        let check = serde_json::json!({
+            "id": service, "status": "passing", "output": output.to_string(), "service_id": service,
+        });
+        cluster.apply(serde_json::json!({"op": "register", "node": node, "checks": [check]}))
+    };
+    let instances = [("n1", "web"), ("own", "web"), ("n2", "db"), ("n3", "mail")];
+    for (node, service) in instances {
+        cluster.register(node, service, "passing");
+    }
+    let agent =
+        cluster.start_prefetching_agent(Some(dir.path().join("held")), scope_with_limit(10)).await;
+    agent.cache.subscribe(&service_key("web")).await.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    let count_file_bytes = || -> u64 {
+        let files = fs_err::read_dir(dir.path()).unwrap();
+        files.map(|it| it.unwrap().metadata().unwrap().len()).sum()
+    };
+    let file_bytes = count_file_bytes();
+    cluster.take_response_bytes();
+    for output in 0..50 {
+        print("n1", "web", output);
+        print("n2", "db", output);
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(cluster.take_response_bytes(), 0);
+
+    // The call times out, and returns the new revisions.
+    sleep(SUBSCRIPTION_WAIT_MAX).await;
+    assert!((1..600).contains(&cluster.take_response_bytes()));
+    assert_eq!(count_file_bytes(), file_bytes);
+
+    let revision = print("own", "web", 99);
+    cluster.register("n1", "web", "critical");
+    cluster.register("n3", "mail", "critical");
+    wait_for_updates().await;
+    agent.assert_services(expect![[r#"
+        web: n1 critical own passing
+    "#]]);
+    let view = agent.cache.reader().load_full();
+    let own = view.node("own").unwrap().checks.values().next().unwrap();
+    assert_eq!((&*own.output, own.modify_revision), ("99", revision));
+    agent.assert_prefetched_all(&cluster);
+    assert_eq!(agent.cache.shared.state.lock().unwrap().mismatch_count, 0);
+    agent.stop().await;
 }

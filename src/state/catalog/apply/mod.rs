@@ -88,6 +88,7 @@ pub fn apply(
     if before.has_dns_visible_change(&DnsTables::from_catalog(catalog), &changes) {
         serial::advance_catalog_zone_serial(catalog);
     }
+    catalog.add_subscriber_topics(revision, &mut changes);
     // Restoring a backup can set the catalog's revision higher than `revision`, which is derived
     // from the Raft log index. Keep the higher of the two.
     catalog.tables.applied = catalog.tables.applied.max(revision);
