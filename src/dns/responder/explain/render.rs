@@ -5,19 +5,20 @@
 //!           edns udp 1232
 //! target    service `web`, in the domain consul.
 //! outcome   1 of 2 instances eligible, 1 critical; revision 17
-//!           ...
 //!           critical  n2  web  192.0.2.2:80  node check `serfHealth` is critical
+//!           ...
 //! answer    NOERROR, authoritative
 //!           web.service.consul. 0 IN A 192.0.2.1
 //!           cached while service `web` stays at revision 17
 //! message   63 bytes of 1232 at most; records: 1 answer, 0 authority, 0 additional
 //! ```
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use lictor_base::model::report::explanation::{
-    AnswerReport, DnsExplanation, ExtendedErrorReport, InstanceReport, MessageReport, NameReport,
-    QuestionReport, ZoneKind,
+    AnswerReport, DnsExplanation, ExtendedErrorReport, InstanceReport, InstanceVerdict,
+    MessageReport, NameReport, QuestionReport, ZoneKind,
 };
 
 use crate::responder::explain::instances::shorten_for_display;
@@ -76,7 +77,51 @@ fn describe_target(name: &NameReport) -> String {
     format!("{}, {location}", name.meaning)
 }
 
+/// Lists the exclusions first. Beyond a limit, it only counts the instances that have no fault.
 fn instance_lines(instances: &[InstanceReport]) -> Vec<String> {
+    let mut instances: Vec<_> = instances.iter().collect();
+    instances.sort_by_key(|it| Relevance::of(it.verdict));
+    let mut counts = BTreeMap::<&str, usize>::new();
+    instances.retain(|it| {
+        Relevance::of(it.verdict) == Relevance::Fault || {
+            let count = counts.entry(it.verdict.as_str()).or_default();
+            *count += 1;
+            *count <= LISTED_MAX
+        }
+    });
+    let omitted = counts.into_iter().filter(|(_, count)| LISTED_MAX < *count);
+    let mut lines = align_instances(&instances);
+    lines.extend(omitted.map(|(verdict, count)| omission_line(count, verdict)));
+    lines
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Relevance {
+    Fault,
+    OtherExclusion,
+    InDns,
+}
+
+impl Relevance {
+    fn of(verdict: InstanceVerdict) -> Self {
+        use InstanceVerdict as V;
+        match verdict {
+            V::Critical | V::Warning | V::AliasBesideAddresses | V::Unspellable => Self::Fault,
+            V::Hidden
+            | V::OtherTag
+            | V::OtherPort
+            | V::OtherMeta
+            | V::Mesh
+            | V::Standby
+            | V::Distant
+            | V::OtherType
+            | V::Duplicate => Self::OtherExclusion,
+            V::Included | V::Eligible | V::OverLimit => Self::InDns,
+        }
+    }
+}
+
+fn align_instances(instances: &[&InstanceReport]) -> Vec<String> {
     let cells = |instance: &InstanceReport| {
         let InstanceReport { node, service_id, address, port, verdict, .. } = instance;
         // An IPv6 address may have been registered with brackets already.
@@ -112,11 +157,17 @@ fn answer_lines(answer: &AnswerReport) -> Vec<String> {
     let max = answer.answers_max.map(|max| format!(", at most {max} sent")).unwrap_or_default();
     let rcode = &answer.rcode;
     let mut lines = vec![labeled_line("answer", &format!("{rcode}{authoritative}{order}{max}"))];
-    lines.extend(answer.answers.iter().map(|record| labeled_line("", record)));
-    let section =
-        |label: &'static str| move |record: &String| labeled_line("", &format!("{label} {record}"));
-    lines.extend(answer.authorities.iter().map(section("authority")));
-    lines.extend(answer.additionals.iter().map(section("additional")));
+    for (prefix, records) in [
+        ("", &answer.answers),
+        ("authority ", &answer.authorities),
+        ("additional ", &answer.additionals),
+    ] {
+        let listed = records.iter().take(LISTED_MAX);
+        lines.extend(listed.map(|record| labeled_line("", &format!("{prefix}{record}"))));
+        if LISTED_MAX < records.len() {
+            lines.push(omission_line(records.len(), &format!("{prefix}records")));
+        }
+    }
     let error = |error: &ExtendedErrorReport| {
         labeled_line("", &format!("ede {}: {}", error.code, error.text))
     };
@@ -139,9 +190,16 @@ fn message_lines(message: &MessageReport) -> Vec<String> {
     lines
 }
 
+fn omission_line(total: usize, kind: &str) -> String {
+    labeled_line("", &format!("{kind}: {} more, {total} in all", total - LISTED_MAX))
+}
+
 fn labeled_line(label: &str, text: &str) -> String {
     format!("{label:LABEL_WIDTH$}{text}").trim_end().to_owned()
 }
 
 /// Width of the label column, in characters.
 const LABEL_WIDTH: usize = 10;
+
+/// The number of lines for the records of one section, and for the instances with one verdict.
+const LISTED_MAX: usize = 20;
