@@ -31,6 +31,7 @@ CACHED_NAMES, NEW_NAMES_PER_SECOND_MAX = 100, 100_000
 SERVICES, INSTANCES = 1_000, 10
 QUERIES_PER_SECOND, CHANGES_PER_SECOND = 2_000, 100
 MANY_SERVICES, MANY_INSTANCES, MANY_NODES = 10_000, 3, 1_000
+ABSENT_NAMES = 5_000
 TIMEOUT_SECONDS = 1
 
 
@@ -107,9 +108,12 @@ def many_names(place: Place, options: argparse.Namespace) -> dict[str, list[Rows
     subprocess.run(["taskset", "-apc", "0", str(knot.pid)], check=True, stdout=subprocess.DEVNULL)
     names = [f"s{random.randrange(MANY_SERVICES) if n % 5 else -n - 1}.service.consul" for n in range(100_000)]
 
-    def measure(server: str, process: subprocess.Popen[bytes], other_seconds: float = 0) -> float:
+    absent = [f"host-{n}.service.consul" for n in range(ABSENT_NAMES)]
+
+    def measure(server: str, process: subprocess.Popen[bytes], other_seconds: float = 0,
+                names: list[str] = names, codes: str = "NOERROR NXDOMAIN") -> float:
         before = cpu_seconds(process)
-        output = run_dnsperf(server, names, f"-l{options.seconds}", "-c8", types="A AAAA", codes="NOERROR NXDOMAIN")
+        output = run_dnsperf(server, names, f"-l{options.seconds}", "-c8", types="A AAAA", codes=codes)
         return (cpu_seconds(process) - before - other_seconds) * 1e6 / count_completed(output)
 
     rounds: dict[str, list[Rows]] = {"lictor": [], "Knot": []}
@@ -119,8 +123,11 @@ def many_names(place: Place, options: argparse.Namespace) -> dict[str, list[Rows
             before = cpu_seconds(agent.process)
             time.sleep(options.seconds)
             changing = measure(agent.dns, agent.process, cpu_seconds(agent.process) - before)
-        for name, costs in [("lictor", [still, changing]), ("Knot", [peer, peer])]:
-            rounds[name].append(dict(zip(["CPU time per query (µs)", "with changes (µs)"], costs, strict=True)))
+        denied = measure(agent.dns, agent.process, names=absent, codes="NXDOMAIN")
+        peer_denied = measure(f"{address(9)}:5300", knot, names=absent, codes="NXDOMAIN")
+        labels = ["CPU time per query (µs)", "with changes (µs)", "repeated absent names (µs)"]
+        for name, costs in [("lictor", [still, changing, denied]), ("Knot", [peer, peer, peer_denied])]:
+            rounds[name].append(dict(zip(labels, costs, strict=True)))
     return rounds
 
 

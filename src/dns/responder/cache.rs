@@ -2,10 +2,10 @@
 //!
 //! Each entry records the catalog data and the revision that it was built from. A lookup validates
 //! the entry against the current `View`, so catalog changes need no invalidation pass. Only names
-//! in the catalog and common query types get an entry, so a flood of random names cannot fill the
-//! cache. Eviction spares frequently used entries, and a periodic sweep removes outdated ones, such as
-//! those of deleted services. An answer from the forwarder's cache also gets a short-lived entry,
-//! which saves encoding it again for a frequent name.
+//! in the catalog, repeated names of unknown services and common query types get an entry, so a flood
+//! of random names cannot fill the cache. Eviction spares frequently used entries, and a periodic sweep
+//! removes outdated ones, such as those of deleted services. An answer from the forwarder's cache also
+//! gets a short-lived entry, which saves encoding it again for a frequent name.
 
 use std::cell::Cell;
 use std::hash::{Hash, Hasher};
@@ -31,7 +31,8 @@ use smallvec::SmallVec;
 use crate::responder::QueryContext;
 use crate::responder::answer::Answer;
 use crate::responder::config::ResponderConfig;
-use crate::responder::denials::{DenialKey, SharedDenials};
+use crate::responder::denials::{DenialKey, RecentDenials, SharedDenials};
+use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
 use crate::responder::resolve::{DnsClient, LookupOutcome};
 use crate::responder::upstream::UpstreamAnswer;
 use crate::responder::wire::encoded_answer::EncodedAnswer;
@@ -47,6 +48,7 @@ pub(super) struct AnswerCache {
     /// A change of the view's overlay also clears the cache, because it advances no revision.
     overlay_id: u64,
     pub(super) denials: SharedDenials,
+    recent_denials: RecentDenials,
     share: BudgetShare,
     last_sweep: Sweep,
 }
@@ -107,6 +109,7 @@ pub(super) enum CachedAnswer {
     Encoded(EncodedAnswer),
     /// The SOA record changes with the whole catalog, so it is in [`SharedDenials`].
     NoData(DenialKey),
+    UnknownService(DenialKey),
 }
 
 struct AnswerCacheEntry {
@@ -133,6 +136,7 @@ impl AnswerCacheEntry {
         let age_max = match (&self.dependency, &self.answer) {
             (CacheDependency::Recursor(_), _) => REUSE_TIME,
             (_, CachedAnswer::Encoded(encoded)) if encoded.is_sampled => DNS_SAMPLE_AGE_MAX,
+            (_, CachedAnswer::UnknownService(_)) => UNKNOWN_SERVICE_AGE_MAX,
             _ => return false,
         };
         now < self.created_at || age_max <= now.since(self.created_at)
@@ -149,6 +153,7 @@ impl AnswerCache {
             inputs: None,
             overlay_id: 0,
             denials: SharedDenials::default(),
+            recent_denials: RecentDenials::default(),
             share: BudgetShare { total_bytes: &TOTAL_BYTES, own_bytes: 0 },
             last_sweep: Sweep::default(),
         }
@@ -217,8 +222,36 @@ impl AnswerCache {
         let encoded = match &cached.answer {
             CachedAnswer::Encoded(encoded) => encoded,
             CachedAnswer::NoData(key) => self.denials.get(*key, view)?,
+            CachedAnswer::UnknownService(key) => {
+                let encoded = self.denials.get(*key, view)?;
+                encoded.ede = Some(ExtendedErrorKind::NxDomain(NxDomainReason::UnknownService));
+                encoded
+            }
         };
         Some((encoded, cached.name.as_ref()))
+    }
+
+    /// Caches the denial of a service if the question is a repetition, as search lists cause. Such
+    /// entries use only spare capacity, so that they displace no other answer.
+    pub(super) fn insert_unknown_service(
+        &mut self,
+        question: &QuestionSection<'_>,
+        service: &str,
+        key: DenialKey,
+        context: &QueryContext<'_>,
+    ) {
+        // A client agent asks a server each time.
+        if context.view.has_entire_catalog()
+            && is_cacheable_qtype(question.qtype)
+            && self.recent_denials.is_repeated(question)
+            && self.answers.weight() < self.answers.capacity() / 2
+            && let Ok(service) = ServiceName::new(service)
+        {
+            let revision = context.view.service_revision(service.folded());
+            let name = Some(LookupName::new(service.clone(), false));
+            let dependency = CacheDependency::Service(service, revision);
+            self.insert(question, (CachedAnswer::UnknownService(key), name), dependency, context);
+        }
     }
 
     pub(super) fn insert(
@@ -401,7 +434,7 @@ impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
             + key.name.len()
             + match &cached.answer {
                 CachedAnswer::Encoded(encoded) => encoded.memory_bytes(),
-                CachedAnswer::NoData(_) => 0,
+                CachedAnswer::NoData(_) | CachedAnswer::UnknownService(_) => 0,
             };
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }
@@ -409,6 +442,9 @@ impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
 
 /// Below the resolution of a TTL.
 const REUSE_TIME: Duration = Duration::from_millis(500);
+
+/// No change of the catalog would remove such an entry.
+const UNKNOWN_SERVICE_AGE_MAX: Duration = Duration::from_secs(60);
 
 const INITIAL_ENTRIES: usize = 1_024;
 

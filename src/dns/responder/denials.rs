@@ -4,6 +4,7 @@
 //! of random names therefore needs no memory, and a new serial outdates only a few encodings.
 
 use std::collections::HashMap;
+use std::hash::BuildHasher as _;
 
 use foldhash::fast::FixedState;
 use lictor_base::model::number::{Revision, Ttl};
@@ -12,6 +13,7 @@ use lictor_state::catalog::View;
 use crate::responder::answer::AnswerContext;
 use crate::responder::target::MatchedZone;
 use crate::responder::wire::encoded_answer::EncodedAnswer;
+use crate::responder::wire::question::QuestionSection;
 
 #[derive(Default)]
 pub(super) struct SharedDenials {
@@ -33,6 +35,23 @@ pub(super) struct DenialKey {
 pub(super) enum DenialKind {
     NxDomain,
     NoData(Ttl),
+}
+
+/// The fingerprints of recently denied questions. The table has a fixed size once it is used.
+#[derive(Default)]
+pub(super) struct RecentDenials(Vec<u32>);
+
+impl RecentDenials {
+    /// Records a question, and returns whether it has been recorded before.
+    #[expect(clippy::cast_possible_truncation, reason = "any bits of a hash will do")]
+    pub(super) fn is_repeated(&mut self, question: &QuestionSection<'_>) -> bool {
+        let key = (question.name.folded(), u16::from(question.qtype));
+        let hash = FixedState::default().hash_one(key);
+        self.0.resize(FINGERPRINTS, 0);
+        let (slot, fingerprint) =
+            (self.0.get_mut(hash as usize % FINGERPRINTS), (hash >> 32) as u32);
+        slot.is_some_and(|slot| std::mem::replace(slot, fingerprint) == fingerprint)
+    }
 }
 
 impl SharedDenials {
@@ -74,3 +93,5 @@ impl DenialKey {
 
 /// Allows for every length of a name with several SOA owners, such as `consul` and `service.consul`.
 const ANSWERS_MAX: usize = 2_048;
+
+const FINGERPRINTS: usize = 16_384;

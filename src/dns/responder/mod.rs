@@ -97,9 +97,9 @@ pub use self::config::ResponderConfig;
 use self::consumers::ConsumerObserver;
 use self::denials::{DenialKey, DenialKind};
 pub use self::query::{BuildQueryError, QueryOptions, build_query};
-use self::reason::ExtendedErrorKind;
+use self::reason::{ExtendedErrorKind, NxDomainReason};
 use self::resolve::{DnsClient, LookupOutcome};
-use self::target::MatchedZone;
+use self::target::{MatchedZone, NameKind};
 use self::upstream::{PendingLookup, UpstreamResult, UpstreamSource};
 pub use self::wire::cookie::CookieSecret;
 use self::wire::message::{ResponseEnvelope, ScratchBuffers};
@@ -295,7 +295,7 @@ fn respond_with_lookup(
     let DnsWorker { rng, recorder, cache, scratch } = worker;
     let mut observer = ConsumerObserver { recorder: recorder.as_mut(), envelope, name: None };
     if let Some((encoded, name)) = cache.as_mut().and_then(|cache| cache.get(question, context)) {
-        observer.record(name, true);
+        observer.record(name, encoded.rcode != ResponseCode::NXDomain);
         let is_truncated = wire::message::write_message(envelope, encoded, scratch, rng, out);
         let stats = envelope.stats(encoded, is_truncated);
         return QueryDisposition::Reply(AnswerStats { is_cached: true, ..stats });
@@ -306,12 +306,18 @@ fn respond_with_lookup(
     let answer_context = AnswerContext { question: section, target: &target, context };
     if let LookupOutcome::NxDomain(reason) = outcome
         && let Some(key) = DenialKey::new(DenialKind::NxDomain, &answer_context)
-        && let Some(encoded) = cache.as_mut().and_then(|it| it.denials.get(key, context.view))
+        && let Some(cache) = cache
+        && let Some(encoded) = cache.denials.get(key, context.view)
     {
         encoded.ede = Some(ExtendedErrorKind::NxDomain(reason));
         observer.on_lookup(&answer_context, &outcome);
         let is_truncated = wire::message::write_message(envelope, encoded, scratch, rng, out);
-        return QueryDisposition::Reply(envelope.stats(encoded, is_truncated));
+        let stats = envelope.stats(encoded, is_truncated);
+        if let (NxDomainReason::UnknownService, NameKind::Service(lookup)) = (reason, &target.kind)
+        {
+            cache.insert_unknown_service(section, &lookup.name, key, context);
+        }
+        return QueryDisposition::Reply(stats);
     }
     let (answer, dependency) = chain::build_answer_and_follow_cnames(
         &answer_context,

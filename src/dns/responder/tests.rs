@@ -288,6 +288,31 @@ fn answer_of_a_deleted_service_leaves_the_cache() {
 }
 
 #[test]
+fn only_repeated_unknown_services_are_cached_until_they_are_registered() {
+    let config = Arc::new(ResponderConfig::new(test_config()));
+    let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
+    let mut ask = |name: &str, view: &View| {
+        let bytes = build_query(name, "A", &QueryOptions::default(), 7).unwrap();
+        let (transport, source, mut reply) = (DnsTransport::Udp, client_address(53), Vec::new());
+        let incoming = IncomingQuery { bytes: &bytes, transport, source };
+        let _ = respond(&query_context(view, &config), &incoming, &mut worker, &mut reply);
+        (text::format_message(&reply), worker.cache.as_ref().unwrap().entry_count())
+    };
+    let (with_service, without) = (view_with_instances(1), view_with_instances(0));
+    for number in 0..50_000 {
+        assert_eq!(ask(&format!("n{number}.service.consul"), &without).1, 0);
+    }
+    let (denial, _) = ask("web.service.consul", &without);
+    for _ in 0..3 {
+        ask("web.service.consul", &without);
+        // This name shares the encoding, but has another extended error.
+        ask("webxyz.node.consul", &without);
+    }
+    assert_eq!(ask("web.service.consul", &without), (denial, 1));
+    assert!(ask("web.service.consul", &with_service).0.starts_with("status NOERROR"));
+}
+
+#[test]
 fn shuffle_puts_every_instance_first_sometimes() {
     let view = view_with_instances(5);
     let first = |seed| {
