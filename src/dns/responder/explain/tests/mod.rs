@@ -141,8 +141,12 @@ fn build_context<'a>(
     }
 }
 
-/// Explains a query, and checks the explanation against `expected` and against the real response.
 fn check(case: ExplainCase<'_>, expected: &Expect) {
+    expected.assert_eq(&render_explanation(&explain_and_verify(case)));
+}
+
+/// Explains a query, and checks the explanation against the real response.
+fn explain_and_verify(case: ExplainCase<'_>) -> super::DnsExplanation {
     let mut catalog = Catalog::default();
     for line in case.lines {
         register(&mut catalog, line);
@@ -162,18 +166,36 @@ fn check(case: ExplainCase<'_>, expected: &Expect) {
     let explanation =
         explain(&context, &incoming, &mut fastrand::Rng::with_seed(1), &Authorizer::allow_all());
     let explanation = explanation.unwrap();
-    expected.assert_eq(&render_explanation(&explanation));
     let json = serde_json::to_string(&explanation).unwrap();
     assert_eq!(serde_json::from_str::<super::DnsExplanation>(&json).unwrap(), explanation);
     let mut out = Vec::new();
     let mut worker = DnsWorker::without_cache(fastrand::Rng::with_seed(1));
     let _ = respond(&context, &incoming, &mut worker, &mut out);
-    if let Some(message) = explanation.message {
+    if let Some(message) = &explanation.message {
         assert_eq!(message.bytes, out.len());
         let rendered = crate::responder::text::format_message(&out);
-        let rcode = explanation.answer.unwrap().rcode;
+        let rcode = &explanation.answer.as_ref().unwrap().rcode;
         assert!(rendered.starts_with(&format!("status {rcode},")), "{rendered}");
     }
+    explanation
+}
+
+#[test]
+fn text_lists_every_failing_instance_first_and_counts_the_healthy_ones() {
+    let status = |number| if number % 4 == 3 { "critical" } else { "passing" };
+    let lines: Vec<_> =
+        (0..100).map(|it| format!("n{it} 192.0.2.{it} service={}", status(it))).collect();
+    let lines: Vec<_> = lines.iter().map(String::as_str).collect();
+    let case =
+        ExplainCase { lines: &lines, transport: DnsTransport::Tcp, ..ExplainCase::default() };
+    let explanation = explain_and_verify(case);
+    let text = render_explanation(&explanation);
+    let labels = text.lines().skip(4).filter_map(|it| it.split_whitespace().next());
+    let labels: Vec<_> = labels.take_while(|it| *it != "answer").collect();
+    assert_eq!(labels, [&["critical"; 25][..], &["included"; 20], &["included:"]].concat());
+    assert!(text.contains("included: 55 more, 75 in all\n"), "{text}");
+    assert!(text.contains("records: 55 more, 75 in all\n"), "{text}");
+    assert_eq!(explanation.answer.unwrap().answers.len(), 75);
 }
 
 #[test]
@@ -215,9 +237,9 @@ fn each_instance_reports_the_deciding_rule() {
             target    service `web`, in the domain consul.
             outcome   3 of 4 instances eligible, 1 critical; revision 4
                       critical   n1  web    192.0.2.1:80  node check `node-check` is critical
+                      duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is sent once
                       included   n2  web    192.0.2.2:80  service check `service-check` is warning, and `only_passing` is not set
                       included   n3  web    192.0.2.3:80  its check passes
-                      duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is sent once
             answer    NOERROR, authoritative, shuffled for each message
                       web.service.consul. 0 IN A 192.0.2.2
                       web.service.consul. 0 IN A 192.0.2.3
@@ -236,9 +258,9 @@ fn srv_answer_lists_additional_records() {
             target    service `web`, tag `v2`, in the domain consul.
             outcome   2 of 4 instances eligible, 2 with another tag; revision 4
                       other_tag  n1  web    192.0.2.1:80  its tags are v1
+                      other_tag  n3  web-b  192.0.2.3:80  it has no tags
                       included   n2  web    192.0.2.2:80  service check `service-check` is warning, and `only_passing` is not set
                       included   n3  web    192.0.2.3:80  its check passes
-                      other_tag  n3  web-b  192.0.2.3:80  it has no tags
             answer    NOERROR, authoritative, shuffled for each message
                       v2.web.service.consul. 0 IN SRV 1 1 80 n2.node.dc1.consul.
                       v2.web.service.consul. 0 IN SRV 1 1 80 n3.node.dc1.consul.
@@ -318,9 +340,9 @@ fn address_family_mismatch_is_explained() {
                       edns udp 1232
             target    service `web`, in the domain consul.
             outcome   3 of 3 instances eligible; revision 3
+                      cname_conflict  n3  web  db.example.com:80  `db.example.com` needs a CNAME, but other instances have IP addresses; see `resolve_host_names`
                       other_type      n1  web  192.0.2.1:80       its address 192.0.2.1 does not match the query type AAAA
                       included        n2  web  [2001:db8::2]:80   it has no checks
-                      cname_conflict  n3  web  db.example.com:80  `db.example.com` needs a CNAME, but other instances have IP addresses; see `resolve_host_names`
             answer    NOERROR, authoritative
                       web.service.consul. 0 IN AAAA 2001:db8::2
                       cached while service `web` stays at revision 3

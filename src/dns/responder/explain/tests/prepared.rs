@@ -55,8 +55,8 @@ fn prepared_query_reports_the_deciding_filter() {
             outcome   query 11111111-0000-0000-0000-000000000000 for service `web`: 2 of 4 instances eligible, 2 with another tag; revision 5
                       other_tag  n1  web    192.0.2.1:80  its tags are v1
                       other_tag  n2  web    192.0.2.2:80  its tags are v1, v2
-                      included   n3  web    192.0.2.3:80  its check passes
                       duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is sent once
+                      included   n3  web    192.0.2.3:80  its check passes
             answer    NOERROR, authoritative
                       q1.query.consul. 0 IN A 192.0.2.3
                       cached while prepared queries stay at revision 5 and service `web` at revision 4
@@ -93,9 +93,9 @@ fn template_is_explained_and_not_cached() {
             target    prepared query `test`, in the domain consul.
             outcome   template 11111111-0000-0000-0000-000000000000 for service `web`, near `n3`: 3 of 4 instances eligible, 1 critical; revision 5
                       critical   n1  web    192.0.2.1:80  node check `node-check` is critical
+                      duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is sent once
                       included   n2  web    192.0.2.2:80  service check `service-check` is warning, and `OnlyPassing` is not set
                       included   n3  web    192.0.2.3:80  its check passes
-                      duplicate  n3  web-b  192.0.2.3:80  `web` on `n3` has the same record, which is sent once
             answer    NOERROR, authoritative
                       test.query.consul. 0 IN SRV 1 1 80 n3.node.dc1.consul.
                       test.query.consul. 0 IN SRV 1 1 80 n2.node.dc1.consul.
