@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use serde_json::json;
 
-use super::prefetch::scope_with_limit;
+use super::prefetch::{clear_check_revisions, scope_with_limit};
 use super::*;
 
 pub(super) fn cluster_with_instances(count: usize) -> Arc<FakeCluster> {
@@ -20,10 +20,7 @@ impl TestClientAgent {
         let list = |catalog: &Catalog| {
             let mut nodes =
                 catalog.collect_for_client_cache(&service_key("web"), Revision(0)).nodes;
-            // A write that changes nothing else in the copy still advances this revision.
-            for check in nodes.iter_mut().flat_map(|it| &mut it.checks) {
-                Arc::make_mut(check).modify_revision = Revision(0);
-            }
+            nodes.iter_mut().for_each(clear_check_revisions);
             nodes
         };
         assert_eq!(list(&self.cache.reader().load()), list(&cluster.catalog.lock().unwrap()));

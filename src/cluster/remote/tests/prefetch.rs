@@ -4,6 +4,7 @@
 use fastrand::Rng;
 use lictor_base::model::limits::{PREFETCH_FALLBACK_AFTER, SUBSCRIPTION_WAIT_MAX};
 use lictor_state::acl::{AccessLevel, Authorizer, DefaultPolicy, NamedResource, RuleSet};
+use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::fixture::random_command;
 
 use super::*;
@@ -67,8 +68,16 @@ impl TestClientAgent {
                 catalog.collect_for_client_cache(&ExcerptKey::Service(name), Revision(0));
             let mut both = [copy, original.nodes];
             both.iter_mut().flatten().for_each(strip_for_dns);
+            both.iter_mut().flatten().for_each(clear_check_revisions);
             assert_eq!(both[0], both[1]);
         }
+    }
+}
+
+/// A write that changes nothing else in a copy still advances these revisions.
+pub(super) fn clear_check_revisions(node: &mut NodeExcerpt) {
+    for check in &mut node.checks {
+        Arc::make_mut(check).modify_revision = Revision(0);
     }
 }
 
