@@ -1,18 +1,15 @@
 //! Limits the gossip traffic of one agent, and slows the agent down while its own probes fail.
 //!
 //! On a congested link, probes fail, each failure causes suspicions, and checking and refuting those
-//! keeps the link full. All of that traffic therefore shares one token bucket:
+//! keeps the link full. All of that traffic therefore shares one token bucket, with two rules:
 //!
-//! | event | rate of the bucket | regular probes |
-//! |---|---|---|
-//! | a further probe fails in succession | halves | slow down after the sixth |
-//! | a late ack follows three failures, which shows congestion | drops to the minimum | slow down |
-//! | a late ack follows a slow success and a failure | halves; a quarter of the maximum shows congestion | unchanged |
-//! | a probe fails after eight delayed successes, which shows congestion | halves | as in the next row |
-//! | a success is delayed during congestion, soon after a failure | grows slowly | slow down at a quarter of the maximum |
-//! | a probe succeeds in time | doubles, or grows by a quarter after congestion | return to normal |
+//! - A failed probe halves the rate if it follows another failure or a delayed ack. The latter suggests
+//!   a full queue, which both delays and drops packets.
+//! - A successful probe doubles the rate, or raises it only by an eighth after such a queue.
 //!
-//! Regular probes and all replies are always sent, if necessary without their piggybacked updates.
+//! An ack is delayed if it takes much longer than recent ones from the same member, so a distant member
+//! does not look like a queue. Regular probes slow down after many failures, and while a queue keeps
+//! the rate low. They and all replies are always sent, if necessary without their piggybacked updates.
 
 use std::time::Duration;
 
@@ -29,14 +26,17 @@ pub(super) struct TrafficBudget {
     /// When the latest regular probe was sent, unless it has succeeded.
     probe_sent_at: Option<Now>,
     failed_probes: u32,
-    successes_since_failure: u32,
-    /// The round-trip time of the latest probe that succeeded.
-    latest_rtt: Duration,
-    shortest_rtt: Duration,
-    /// The number of successive successes that took much longer than `shortest_rtt`.
-    delayed_successes: u32,
-    /// Whether members have answered late, and the rate has not recovered since.
-    is_congested: bool,
+    is_latest_ack_delayed: bool,
+    /// Whether a probe has failed after a delayed ack, and the rate has not recovered since.
+    has_met_queue: bool,
+}
+
+/// The shortest recent round-trip time to one member. It starts at zero, because most members are near,
+/// and the first probe of each takes minutes in a large pool.
+#[derive(Clone, Copy, Default)]
+pub(super) struct ShortestRtt {
+    rtt: Duration,
+    expires_at: Now,
 }
 
 /// The importance of a message. The value is the percentage of the bucket that it may use.
@@ -58,11 +58,8 @@ impl TrafficBudget {
             probe_period,
             probe_sent_at: None,
             failed_probes: 0,
-            successes_since_failure: 0,
-            latest_rtt: Duration::ZERO,
-            shortest_rtt: Duration::MAX,
-            delayed_successes: 0,
-            is_congested: false,
+            is_latest_ack_delayed: false,
+            has_met_queue: false,
         }
     }
 
@@ -76,74 +73,52 @@ impl TrafficBudget {
     }
 
     pub(super) fn is_congested(&self) -> bool {
-        self.is_congested
+        self.has_met_queue && self.rate <= CONGESTED_RATE_MAX
     }
 
     /// Returns the factor for the period and the timeout of regular probes.
     pub(super) fn probe_slowdown(&self) -> u32 {
-        let failures_min =
-            if self.is_congested { CONGESTION_FAILURES_MIN } else { SLOWDOWN_FAILURES_MIN };
-        let is_queue_full =
-            self.has_standing_queue() && self.rate <= GOSSIP_BYTES_PER_SECOND_MAX / 4;
-        if is_queue_full || failures_min <= self.failed_probes { SLOWDOWN } else { 1 }
+        let is_queue_full = self.is_congested() && self.is_latest_ack_delayed;
+        if is_queue_full || SLOWDOWN_FAILURES_MIN <= self.failed_probes { SLOWDOWN } else { 1 }
     }
 
     pub(super) fn record_probe(&mut self, now: Now) {
         if self.probe_sent_at.replace(now).is_some() {
-            self.successes_since_failure = 0;
             self.failed_probes = self.failed_probes.saturating_add(1);
-            if 1 < self.failed_probes || self.has_standing_queue() {
+            if 1 < self.failed_probes || self.is_latest_ack_delayed {
                 self.set_rate(self.rate / 2, now);
+                self.has_met_queue |= self.is_latest_ack_delayed;
             }
-            self.is_congested |= self.has_standing_queue();
         }
     }
 
     /// Records the ack of a regular probe. Returns whether it came within the normal probe period.
-    pub(super) fn record_ack(&mut self, is_for_latest_probe: bool, now: Now) -> bool {
-        let is_timely =
-            |sent: &mut Now| is_for_latest_probe && now.since(*sent) <= self.probe_period;
-        if let Some(sent) = self.probe_sent_at.take_if(is_timely) {
-            (self.failed_probes, self.latest_rtt) = (0, now.since(sent));
-            self.successes_since_failure = self.successes_since_failure.saturating_add(1);
-            self.shortest_rtt = self.shortest_rtt.min(self.latest_rtt);
-            let is_delayed = self.shortest_rtt + self.probe_period / 4 < self.latest_rtt;
-            self.delayed_successes =
-                if is_delayed { self.delayed_successes.saturating_add(1) } else { 0 };
-            let divisor = match (self.is_congested, self.has_standing_queue()) {
-                (true, true) => 64,
-                (true, false) => 4,
-                (false, _) => 1,
-            };
+    pub(super) fn record_ack(
+        &mut self,
+        shortest: Option<&mut ShortestRtt>,
+        is_for_latest_probe: bool,
+        now: Now,
+    ) -> bool {
+        let period = self.probe_period;
+        let sent = self.probe_sent_at.take_if(|it| is_for_latest_probe && now.since(*it) <= period);
+        // The time of an earlier probe is not known, so all late acks count alike.
+        let rtt = sent.map_or(period, |it| now.since(it));
+        self.is_latest_ack_delayed = shortest.is_some_and(|it| period / 4 < it.record(rtt, now));
+        if sent.is_some() {
+            self.failed_probes = 0;
+            let divisor = if self.has_met_queue { SLOW_GROWTH_DIVISOR } else { 1 };
             self.set_rate(self.rate + self.rate / divisor, now);
-            self.is_congested &= self.rate < GOSSIP_BYTES_PER_SECOND_MAX;
-            return true;
+            self.has_met_queue &= self.rate < GOSSIP_BYTES_PER_SECOND_MAX;
         }
-        if CONGESTION_FAILURES_MIN <= self.failed_probes {
-            self.is_congested = true;
-            self.set_rate(GOSSIP_BYTES_PER_SECOND_MIN, now);
-        } else if 0 < self.failed_probes && self.probe_period / 4 < self.latest_rtt {
-            // Behind a short queue, some probes still succeed. The queue delays those too, whereas
-            // a few distant members leave most of them fast.
-            self.set_rate(self.rate / 2, now);
-            self.is_congested |= self.rate <= GOSSIP_BYTES_PER_SECOND_MAX / 4;
-        }
-        false
+        sent.is_some()
     }
 
     /// Ends the effect of probes that have failed because of a partition, which is now over.
     pub(super) fn record_reconnection(&mut self, now: Now) {
-        if !self.is_congested {
+        if !self.has_met_queue {
             (self.probe_sent_at, self.failed_probes) = (None, 0);
             self.set_rate(GOSSIP_BYTES_PER_SECOND_MAX, now);
         }
-    }
-
-    /// A full queue that is shorter than half of the probe period delays every ack, but makes none late.
-    fn has_standing_queue(&self) -> bool {
-        let successes_min = if self.is_congested { 1 } else { DELAYED_SUCCESSES_MIN };
-        successes_min <= self.delayed_successes
-            && self.successes_since_failure < LOSSLESS_PROBES_MIN
     }
 
     fn set_rate(&mut self, rate: u64, now: Now) {
@@ -155,6 +130,17 @@ impl TrafficBudget {
         self.used.saturating_sub(
             now.0.saturating_sub(self.updated_at.0).saturating_mul(self.rate) / 1_000,
         )
+    }
+}
+
+impl ShortestRtt {
+    /// Returns by how much `rtt` exceeds the earlier minimum.
+    fn record(&mut self, rtt: Duration, now: Now) -> Duration {
+        let delay = rtt.saturating_sub(self.rtt);
+        if delay.is_zero() || self.expires_at <= now {
+            *self = Self { rtt, expires_at: now.after(SHORTEST_RTT_LIFETIME) };
+        }
+        delay
     }
 }
 
@@ -173,17 +159,17 @@ pub(super) const INDIRECT_PROBE_BYTES: usize = 450;
 /// Keeps a large member list from silencing the agent for long.
 const DEBT_SECONDS_MAX: u64 = 4;
 
-/// Fewer failures in succession also result from a few distant members.
-const CONGESTION_FAILURES_MIN: u32 = 3;
-
 /// So many failures in succession are rare even if half of the members have died.
 const SLOWDOWN_FAILURES_MIN: u32 = 6;
 
-/// So many in succession are rare even if half of the members are distant.
-const DELAYED_SUCCESSES_MIN: u32 = 8;
+/// A congested link must lose fewer than one probe in seven for the rate to recover.
+const SLOW_GROWTH_DIVISOR: u64 = 8;
 
-/// A full queue drops packets, so a delay that lasts for so many successes is that of a longer route.
-const LOSSLESS_PROBES_MIN: u32 = 8;
+/// This outlasts congestion. Until it has passed, a route that has become longer looks like a queue.
+const SHORTEST_RTT_LIFETIME: Duration = Duration::from_secs(300);
+
+/// A single slow member halves the rate only once in each round of probes.
+const CONGESTED_RATE_MAX: u64 = GOSSIP_BYTES_PER_SECOND_MAX / 4;
 
 const SLOWDOWN: u32 = 4;
 
@@ -193,33 +179,43 @@ mod tests {
 
     #[test]
     fn rate_and_pace_follow_the_probes() {
-        // A probe succeeds quickly (`+`) or slowly (`s`), fails (`-`), or fails while an earlier one
-        // gets its ack (`L`).
+        // A probe of a near member succeeds quickly (`+`) or slowly (`s`), fails (`-`), or fails while an
+        // earlier one gets its ack (`L`). One distant member is always slow (`d`), and another late (`D`).
         for (probes, rate, slowdown) in [
-            ("+-+L+LL+", 48_000, 1),
-            ("ss-ss", 48_000, 1),
-            ("ssssssss-s", 48_000, 1),
-            ("+ssssssss-s", 24_375, 1),
-            ("+ssssssss-++++", 48_000, 1),
-            ("+ssssssss-s-s-s", 6_284, 4),
-            ("+ssssssss--------ssssssssssssssssssss", 48_000, 1),
-            ("sLLLs", 3_750, 1),
+            ("+-+-+--+", 48_000, 1),
+            ("+ssssssss", 48_000, 1),
+            ("d+d-d-d-d-d", 48_000, 1),
+            ("D++++++D+D+DD+", 48_000, 1),
+            ("+s-s", 27_000, 1),
+            ("+s-s-s-s", 8_542, 4),
+            ("+s-s-s-s+", 9_609, 1),
+            ("+s--------sssssssssssss", 13_856, 1),
             ("----", 12_000, 1),
             ("-------", 3_000, 4),
             ("-------++++", 48_000, 1),
-            ("---L", 3_000, 4),
-            ("+---Ls", 3_046, 4),
-            ("---L+", 3_750, 1),
-            ("---L+++++++++++++", 48_000, 1),
+            ("+---LL", 6_000, 4),
+            ("+---LL+", 3_375, 1),
+            ("+---LL++++++++++++++++++++++++", 48_000, 1),
         ] {
             let mut budget = TrafficBudget::new(Duration::from_millis(500), Now(0));
+            let mut members = [ShortestRtt::default(); 3];
             for (time, probe) in (0..).step_by(500).zip(probes.chars()) {
                 budget.record_probe(Now(time));
+                let member = &mut members["dD".find(probe).unwrap_or(2)];
+                let acked = Now(time + if "sd".contains(probe) { 400 } else { 1 });
                 if probe != '-' {
-                    budget.record_ack(probe != 'L', Now(time + if probe == 's' { 400 } else { 1 }));
+                    budget.record_ack(Some(member), probe.is_lowercase() || probe == '+', acked);
                 }
             }
             assert_eq!((budget.rate, budget.probe_slowdown()), (rate, slowdown), "{probes}");
         }
+    }
+
+    #[test]
+    fn longer_route_stops_counting_as_a_delay() {
+        let mut shortest = ShortestRtt::default();
+        let delays = [(0, 10), (1, 300), (299, 300), (300, 300), (301, 300)]
+            .map(|(second, rtt)| shortest.record(Duration::from_millis(rtt), Now(second * 1_000)));
+        assert_eq!(delays.map(|it| it.as_millis()), [10, 290, 290, 290, 0]);
     }
 }

@@ -272,7 +272,8 @@ impl Membership {
             let is_latest = self.fallback.is_ack_of_latest_ping(datagram.source.address, bytes);
             let is_regular = is_latest
                 || ProbeMessage::from_datagram(bytes) != Some(ProbeMessage::Ack(TEST_PROBE));
-            if is_regular && self.outbox.budget.record_ack(is_latest, now) {
+            let shortest_rtt = self.roster.shortest_rtt_mut(&datagram.source.name);
+            if is_regular && self.outbox.budget.record_ack(shortest_rtt, is_latest, now) {
                 self.detector.record_successful_probe(now);
             }
         }

@@ -11,6 +11,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
 use crate::gossip::identity::MemberIdentity;
+use crate::gossip::membership::budget::ShortestRtt;
 use crate::gossip::wire::{MemberBroadcast, MemberRecord, VersionedTags};
 
 /// All known members except this agent.
@@ -35,6 +36,7 @@ pub(super) struct RosterEntry {
     is_pruned: bool,
     /// When to remove this entry. `None` while the member is alive.
     reap_at: Option<Now>,
+    shortest_rtt: ShortestRtt,
 }
 
 /// The fields of a member from which the checksum of the member list is computed. Suspicions are
@@ -108,6 +110,10 @@ impl MemberRoster {
 
     pub(super) fn get(&self, name: &NodeName) -> Option<&RosterEntry> {
         self.entries.get(name)
+    }
+
+    pub(super) fn shortest_rtt_mut(&mut self, name: &NodeName) -> Option<&mut ShortestRtt> {
+        self.entries.get_mut(name).map(|it| &mut it.shortest_rtt)
     }
 
     pub(super) fn len(&self) -> usize {
