@@ -81,7 +81,7 @@ pub(super) struct SubscribeResponse {
     /// The highest command level that all servers support. Older servers omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) level: Option<CommandLevel>,
-    /// Whether the server has the capacity for an immediate next call. Otherwise the agent pauses,
+    /// Whether the server allows an immediate next call. Otherwise the agent pauses,
     /// which batches frequent changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) allows_burst: bool,

@@ -1,16 +1,17 @@
 //! Limits the work that a server does for its subscribers. Under load, each response is later and
 //! carries more changes.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
-use lictor_base::model::limits::{PREFETCH_PAGE_BYTES, PREFETCH_PAUSE_MAX};
+use lictor_base::model::limits::PREFETCH_PAUSE_MAX;
 use lictor_base::supervise::Throttle;
+use lictor_base::util::lock::lock;
 use lictor_base::util::rate::TokenBucket;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 pub(super) struct ResponsePacer {
-    unbatched: Throttle,
     turns: Throttle,
     /// Only the first calls in the queue reserve a turn, so that cancelled calls waste few.
     queue: Semaphore,
@@ -23,7 +24,6 @@ pub(super) struct ResponsePacer {
 impl Default for ResponsePacer {
     fn default() -> Self {
         Self {
-            unbatched: Throttle::new(UNBATCHED_RESPONSES),
             turns: Throttle::new(TURNS),
             queue: Semaphore::new(RESERVED_TURNS_MAX as usize),
             downloads: BuildQueue::new(),
@@ -43,31 +43,18 @@ impl ResponsePacer {
         }
     }
 
-    /// Returns the deadline for building a page of prefetched services, if the server is busy. A new agent
-    /// has not paused yet, so it gets only a single service, and the pause for a full page.
-    pub(super) fn start_page(&self, is_new: bool) -> Option<Instant> {
-        if self.record_page(0, Duration::ZERO).is_zero() {
-            return None;
-        }
-        if is_new {
-            self.record_page(PREFETCH_PAGE_BYTES, Duration::ZERO);
-            return Some(Instant::now());
-        }
-        Some(Instant::now() + BUSY_PAGE_WORK)
-    }
-
-    /// Counts a response, and returns whether the agent may call again without a pause.
-    pub(super) fn record_response(&self, keys: usize) -> bool {
-        self.unbatched.charge(u32::try_from(1 + keys / KEYS_PER_RESPONSE_COST).unwrap_or(u32::MAX))
+    /// Returns whether prefetching must yield, because updates have recently waited to be built. After
+    /// a mass change, each agent would otherwise download every service before the next one's turn.
+    pub(super) fn is_overloaded(&self) -> bool {
+        lock(&self.updates.last_backlog_at).is_some_and(|it| it.elapsed() < OVERLOAD_MEMORY)
     }
 
     /// Counts a page of prefetched services, and returns the pause before the agent's next one.
-    pub(super) fn record_page(&self, bytes: usize, work: Duration) -> Duration {
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
-        self.prefetched_bytes.reserve(
-            bytes.max(count_tokens(work, BYTE_INTERVAL / TIME_PER_PAGE_WORK)),
-            PREFETCH_PAUSE_MAX,
-        )
+    pub(super) fn record_page(&self, bytes: usize) -> Duration {
+        if self.is_overloaded() {
+            return PREFETCH_PAUSE_MAX;
+        }
+        self.prefetched_bytes.reserve(u32::try_from(bytes).unwrap_or(u32::MAX), PREFETCH_PAUSE_MAX)
     }
 }
 
@@ -77,17 +64,26 @@ pub(super) struct BuildQueue {
     work: Throttle,
     /// The first of the waiting calls holds this permit.
     head: Semaphore,
+    last_backlog_at: Mutex<Option<Instant>>,
 }
 
 impl BuildQueue {
     fn new() -> Self {
-        Self { work: Throttle::new(BUILD_TIME), head: Semaphore::new(1) }
+        Self {
+            work: Throttle::new(BUILD_TIME),
+            head: Semaphore::new(1),
+            last_backlog_at: Mutex::default(),
+        }
     }
 
     /// Runs `build` at once, or after the earlier calls if the time is used up.
     pub(super) async fn run<T>(&self, build: impl FnOnce() -> T) -> T {
         let is_busy = self.head.available_permits() == 0 || !self.charge(Duration::ZERO).is_zero();
+        let queued_at = Instant::now();
         let _permit = if is_busy { self.head.acquire().await.ok() } else { None };
+        if BACKLOG_MIN <= queued_at.elapsed() {
+            *lock(&self.last_backlog_at) = Some(Instant::now());
+        }
         if let Some(wait) = Some(self.charge(Duration::ZERO)).filter(|it| !it.is_zero()) {
             sleep(wait).await;
         }
@@ -98,46 +94,32 @@ impl BuildQueue {
 
     /// Returns the time until the next call may build.
     fn charge(&self, work: Duration) -> Duration {
-        self.work.reserve(count_tokens(work, Duration::from_micros(1)), TURN_WAIT_MAX)
+        let tokens = u32::try_from(work.min(WORK_MAX).as_micros()).unwrap_or(u32::MAX);
+        self.work.reserve(tokens, TURN_WAIT_MAX)
     }
-}
-
-fn count_tokens(work: Duration, per_token: Duration) -> u32 {
-    u32::try_from(work.min(WORK_MAX).as_nanos() / per_token.as_nanos()).unwrap_or(u32::MAX)
 }
 
 /// A token is a microsecond of work.
 const BUILD_TIME: TokenBucket = TokenBucket::new(Duration::from_micros(2), 25_000);
 
-/// This suffices for a page of existing packs. During a mass change, packing a whole page again takes
-/// far longer, and the result is soon outdated.
-const BUSY_PAGE_WORK: Duration = Duration::from_millis(1);
-
 /// A longer time probably includes a pause of the process, which must not stall a lone agent.
 const WORK_MAX: Duration = Duration::from_millis(25);
 
-/// Building pages gets an eighth of one thread's time, unless the pauses reach their maximum.
-const TIME_PER_PAGE_WORK: u32 = 8;
+/// A few expensive responses wait less than this, so a small site is never overloaded.
+const BACKLOG_MIN: Duration = Duration::from_millis(100);
 
-/// The responses that a server sends before its subscribers pause between calls: 1,000 a second.
-const UNBATCHED_RESPONSES: TokenBucket = TokenBucket::new(Duration::from_millis(1), 2_000);
-
-/// Decoding and watching this many keys counts as one more response.
-const KEYS_PER_RESPONSE_COST: usize = 32;
+/// This bridges the gaps between the batches of a mass change.
+const OVERLOAD_MEMORY: Duration = Duration::from_secs(2);
 
 /// A single change reaches 2,000 subscribers at once. After that, each waits for its turn.
-const TURNS: TokenBucket = TokenBucket::new(TURN_INTERVAL, 2_000);
-
-const TURN_INTERVAL: Duration = Duration::from_micros(500);
+const TURNS: TokenBucket = TokenBucket::new(Duration::from_micros(500), 2_000);
 
 const TURN_WAIT_MAX: Duration = Duration::from_millis(250);
 
 const RESERVED_TURNS_MAX: u32 = 64;
 
 /// A server sends 20 MB of prefetched services per second, unless the pauses reach their maximum.
-const PREFETCHED_BYTES: TokenBucket = TokenBucket::new(BYTE_INTERVAL, 20_000_000);
-
-const BYTE_INTERVAL: Duration = Duration::from_nanos(50);
+const PREFETCHED_BYTES: TokenBucket = TokenBucket::new(Duration::from_nanos(50), 20_000_000);
 
 #[cfg(test)]
 mod tests {
@@ -171,13 +153,23 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn pages_are_shortened_only_while_the_server_is_busy() {
-        let (pacer, now) = (ResponsePacer::default(), Instant::now());
-        // The process was paused while it built this page.
-        assert_eq!(pacer.record_page(1_000, Duration::from_secs(60)), Duration::ZERO);
-        assert_eq!([true, false].map(|is_new| pacer.start_page(is_new)), [None, None]);
-        assert_eq!(pacer.record_page(1_000_000_000, Duration::ZERO), PREFETCH_PAUSE_MAX);
-        assert_eq!(pacer.start_page(true), Some(now));
-        assert_eq!(pacer.start_page(false), Some(now + BUSY_PAGE_WORK));
+    async fn prefetch_pauses_beyond_its_bandwidth() {
+        let pacer = ResponsePacer::default();
+        let pauses = [20_000_000, 20_000_000, 1_000_000_000].map(|it| pacer.record_page(it));
+        assert_eq!(pauses, [Duration::ZERO, Duration::from_secs(1), PREFETCH_PAUSE_MAX]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn prefetch_yields_only_while_updates_wait() {
+        let pacer = ResponsePacer::default();
+        let fill = async |queue: &BuildQueue, count| {
+            join_all((0..count).map(|_| queue.run(|| queue.charge(WORK_MAX)))).await;
+            pacer.record_page(1)
+        };
+        assert_eq!(fill(&pacer.downloads, 9).await, Duration::ZERO);
+        assert_eq!(fill(&pacer.updates, 3).await, Duration::ZERO);
+        assert_eq!(fill(&pacer.updates, 9).await, PREFETCH_PAUSE_MAX);
+        sleep(OVERLOAD_MEMORY).await;
+        assert_eq!(pacer.record_page(1), Duration::ZERO);
     }
 }

@@ -6,7 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::{
-    CATCH_UP_TIMEOUT, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, RPC_BODY_BYTES_MAX, SUBSCRIPTION_WAIT_MAX,
+    CATCH_UP_TIMEOUT, EXCERPTS_BYTES_MAX, EXCERPTS_MAX, PREFETCH_PAGE_BYTES, RPC_BODY_BYTES_MAX,
+    SUBSCRIPTION_WAIT_MAX,
 };
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::reply::Topic;
@@ -103,7 +104,7 @@ pub async fn handle_subscription(
         encode_message(&SubscribeResponse {
             age: Some(age).filter(|age| STALE_AGE_MIN <= *age),
             level,
-            allows_burst: shared.pacer.record_response(request.known.len()),
+            allows_burst: request.known.len() <= BURST_KEYS_MAX,
             has_baseline,
             has_other_digest,
             ..collect_changes(&reader.load(), shared, &request, format)
@@ -199,17 +200,15 @@ fn collect_changes(
         response.changed.push((key.clone(), excerpt));
     }
     let Some(prefetch) = &request.prefetch else { return response };
-    let started = Instant::now();
-    let is_new = request.is_compact && prefetch.known == Revision(0) && prefetch.after.is_none();
-    let deadline = shared.pacer.start_page(is_new);
-    let page = shared.pages.build(view, prefetch, request.is_compact, deadline);
+    let page_bytes = if shared.pacer.is_overloaded() { 0 } else { PREFETCH_PAGE_BYTES };
+    let page = shared.pages.build(view, prefetch, request.is_compact, page_bytes);
     if RPC_BODY_BYTES_MAX / 8 * 7 < bytes + page.size_bytes() {
         // Both do not fit into one message. The agent's next call follows immediately.
         response.changed.clear();
     }
     // An older agent would ignore the pause, and use up the bandwidth of the others.
     if request.is_compact {
-        response.prefetch_pause = shared.pacer.record_page(page.size_bytes(), started.elapsed());
+        response.prefetch_pause = shared.pacer.record_page(page.size_bytes());
     }
     SubscribeResponse { prefetch: Some(page), ..response }
 }
@@ -243,6 +242,9 @@ fn list_topics(request: &SubscribeRequest) -> Vec<Topic> {
 
 /// The start of a refusal by which client agents recognize an older server's lower limit.
 pub(super) const TOO_MANY_KEYS: &str = "an agent may subscribe to at most";
+
+/// An agent with more keys pauses between its calls, because each takes time in proportion to them.
+const BURST_KEYS_MAX: usize = 1_000;
 
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -209,7 +209,7 @@ impl CatalogCache {
     }
 }
 
-/// Delay between subscription calls to a busy server, and the initial backoff after a failure.
+/// Delay between subscription calls if the server asks for one, and the initial backoff after a failure.
 const POLL_DELAY_MIN: Duration = Duration::from_millis(20);
 
 /// The server compares all keys in each call, so a large cache calls a busy server less often.

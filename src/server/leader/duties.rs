@@ -121,8 +121,7 @@ impl LeaderDuties {
             commands.len().saturating_sub(SEQUENTIAL_PROPOSALS).clamp(1, PROPOSALS_RUNNING_MAX);
         let propose = |command| self.propose_unless_outdated(term, command, &verdicts);
         let commands = stream::iter(autopilot.into_iter().chain(commands));
-        // The task's budget would let only 128 proposals finish in each of its turns.
-        tokio::task::coop::unconstrained(commands.for_each_concurrent(concurrency, propose)).await;
+        commands.for_each_concurrent(concurrency, propose).await;
         for command in forgotten.into_iter().chain(tokens).chain(stale_imports) {
             term.propose(command).await;
         }

@@ -11,7 +11,6 @@ use lictor_state::acl::CatalogRules;
 use lictor_state::catalog::View;
 use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::state::ServiceEntry;
-use tokio::time::Instant;
 
 use crate::remote::message::encode_message;
 use crate::remote::pack::{PackCache, PackKind};
@@ -39,13 +38,13 @@ struct Selection {
 }
 
 impl PageBuilder {
-    /// Returns the next page, which ends after a packed service once `deadline` has passed.
+    /// Returns the next page, which ends with the packed service that reaches `page_bytes`.
     pub(in crate::remote) fn build(
         &self,
         view: &View,
         request: &PrefetchRequest,
         is_compact: bool,
-        deadline: Option<Instant>,
+        page_bytes: usize,
     ) -> PrefetchPage {
         let Selection { revision, ref services, ref cutoff, checksum, digest, .. } =
             *self.select(view, request);
@@ -79,8 +78,7 @@ impl PageBuilder {
             let packed = is_compact.then(|| self.pack_changes(view, service, base));
             let (change, last_node) = if let Some(change) = packed.flatten() {
                 bytes += change.size_bytes();
-                let is_late = deadline.is_some_and(|it| it <= Instant::now());
-                (change, if is_late || PREFETCH_PAGE_BYTES <= bytes { end.clone() } else { None })
+                (change, if page_bytes <= bytes { end.clone() } else { None })
             } else {
                 let is_wanted = |node: &NodeName| {
                     sent_until < Some(node) && view.has_node_changed_since(node, base)
