@@ -201,6 +201,9 @@ impl AgentTask {
             (ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX),
         );
         let change = self.apply_and_log_result(id, status, output);
+        if change == CheckChange::Status {
+            self.schedule_persisting_check_states(TTL_STATUS_WRITE_DELAY);
+        }
         let generation = self.publish_view_after_check_change(change);
         // The caller waits for the catalog only if the status changed.
         Ok(if change == CheckChange::Status { generation } else { None })
@@ -254,3 +257,6 @@ fn id_too_long_error(error: &NameError) -> AgentError {
 
 /// Maximum delay before the new expiry time of an updated TTL check is persisted.
 const TTL_WRITE_DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// No probe corrects the status of a TTL check after a crash, so the old one would last for its TTL.
+const TTL_STATUS_WRITE_DELAY: Duration = Duration::from_millis(50);

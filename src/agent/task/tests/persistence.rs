@@ -64,7 +64,7 @@ async fn check_state_is_persisted_soon_after_change() {
     harness.agent.update_ttl(&check_id("c"), HealthStatus::Warning, "hm".into()).await.unwrap();
     let states = dir.path().join("agent/states.json");
     let elapsed = harness.wait_until("written", |_| states.exists()).await;
-    assert!(elapsed < seconds(2), "{elapsed:?}");
+    assert!(elapsed < seconds(1) / 2, "{elapsed:?}");
     let text = fs::read_to_string(states).unwrap();
     let (prefix, until) = text.split_once(r#","until":"#).unwrap();
     check(prefix, &expect![[r#"{"version":1,"kept":{"c":{"status":"warning","output":"hm""#]]);
