@@ -333,7 +333,7 @@ impl CatalogCache {
         &self,
         key: &ExcerptKey,
     ) -> Result<SubscribeOutcome, RemoteQueryError> {
-        {
+        let is_forwarded = {
             // The cluster has just been replaced by a new one, in which the service or node may not
             // be registered again yet. Prefer the data that was prefetched from the old cluster.
             let mut state = lock(&self.shared.state);
@@ -343,14 +343,18 @@ impl CatalogCache {
             {
                 return Ok(copied);
             }
-            if state.forwarded.contains_key(key) && !self.has_lost_all_servers() {
-                return Ok(SubscribeOutcome::TooLarge);
-            }
-        }
+            state.forwarded.contains_key(key)
+        };
         // If this agent has prefetched the service, accept only a server that has reached the
         // revision of that data, because a lagging server might report the service as absent.
         let at_least = lock(&self.shared.state).prefetched_revision(key);
-        let mut fetching = pin!(self.fetch_at_least_revision(key, at_least));
+        let mut fetching = pin!(async {
+            if is_forwarded {
+                self.wait_for_any_response().await.map(|()| SubscribeOutcome::TooLarge)
+            } else {
+                self.fetch_at_least_revision(key, at_least).await
+            }
+        });
         let fallback_after = self.shared.route.timeout_adjusted_for_outage(PREFETCH_FALLBACK_AFTER);
         let early = timeout(fallback_after, &mut fetching).await;
         if let Ok(Ok(outcome)) = early {
@@ -363,9 +367,20 @@ impl CatalogCache {
             return Ok(outcome);
         }
         match early {
+            // The caller may still have the last answer that a server gave.
+            _ if is_forwarded => Ok(SubscribeOutcome::TooLarge),
             Ok(failed) => failed,
             Err(_elapsed) => fetching.await,
         }
+    }
+
+    /// Makes an empty call, which shows whether a server can take a forwarded query.
+    async fn wait_for_any_response(&self) -> Result<(), RemoteQueryError> {
+        let call = || async {
+            let response = self.fetch_changes(&SubscribeRequest::default()).await;
+            response.map(drop).map_err(|error| error.to_string())
+        };
+        self.shared.route.retry_with_backoff((FIRST_EXCERPT_TIMEOUT, true), call).await
     }
 
     /// Fetches `key` at revision `at_least` or later, so that a caller can read its own writes.

@@ -110,7 +110,21 @@ async fn large_service_is_forwarded_until_another_is_unused_or_the_servers_fail(
     assert!(is_cached("c").await && is_cached("b").await && !is_cached("a").await);
 
     cluster.set_servers_up(false);
-    sleep(Duration::from_secs(3)).await;
-    assert!(is_cached("a").await);
+    let started = Instant::now();
+    assert!(is_cached("a").await && started.elapsed() < Duration::from_millis(400));
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_service_without_a_prefetched_copy_stays_forwarded_in_an_outage() {
+    let cluster = large_services::cluster_with_instances(20);
+    let agent = cluster.start_agent(None, Now(0));
+    agent.cache.shared.state.lock().unwrap().bytes_max = 50_000;
+    for is_up in [true, false, false] {
+        cluster.set_servers_up(is_up);
+        let outcome = agent.cache.subscribe(&service_key("web")).await;
+        assert_eq!(outcome, Ok(SubscribeOutcome::TooLarge));
+        sleep(Duration::from_secs(5)).await;
+    }
     agent.stop().await;
 }
