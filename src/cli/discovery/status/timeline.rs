@@ -144,7 +144,7 @@ fn render_events(report: &TimelineReport, all: bool, has_counts: bool) -> Vec<St
     };
     let rows: Vec<Vec<_>> = events.map(row).collect();
     let lines = [
-        report.is_truncated.then(|| "The oldest events exceed the limit of a response.".to_owned()),
+        report.is_truncated.then(|| "Some older events exceed the limit of a response.".to_owned()),
         (0 < omitted).then(|| format!("`-all` shows {omitted} earlier events.")),
         (!rows.is_empty()).then(|| render_rows(&rows)),
     ];
