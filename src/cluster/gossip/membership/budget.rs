@@ -3,12 +3,11 @@
 //! On a congested link, probes fail, each failure causes suspicions, and checking and refuting those
 //! keeps the link full. All of that traffic therefore shares one token bucket, with two rules:
 //!
-//! - A failed probe halves the rate if it follows another failure or a delayed ack. The latter suggests
-//!   a full queue, which both delays and drops packets.
-//! - A successful probe doubles the rate, or raises it only by an eighth after such a queue.
+//! - A failed probe halves the rate if it follows another failure, or if there is a queue.
+//! - A successful probe doubles the rate, or raises it only by an eighth if there is a queue.
 //!
-//! An ack is delayed if it takes much longer than recent ones from the same member, so a distant member
-//! does not look like a queue. Regular probes slow down after many failures, and while a queue keeps
+//! There is a queue if most recent acks took much longer than usual for their member, so distant
+//! members do not look like one. Regular probes slow down after many failures, and while a queue keeps
 //! the rate low. They and all replies are always sent, if necessary without their piggybacked updates.
 
 use std::time::Duration;
@@ -26,9 +25,8 @@ pub(super) struct TrafficBudget {
     /// When the latest regular probe was sent, unless it has succeeded.
     probe_sent_at: Option<Now>,
     failed_probes: u32,
-    is_latest_ack_delayed: bool,
-    /// Whether a probe has failed after a delayed ack, and the rate has not recovered since.
-    has_met_queue: bool,
+    /// Rises with each delayed ack, and falls with each other one.
+    delay_score: u8,
 }
 
 /// The shortest recent round-trip time to one member. It starts at zero, because most members are near,
@@ -58,8 +56,7 @@ impl TrafficBudget {
             probe_period,
             probe_sent_at: None,
             failed_probes: 0,
-            is_latest_ack_delayed: false,
-            has_met_queue: false,
+            delay_score: 0,
         }
     }
 
@@ -73,21 +70,23 @@ impl TrafficBudget {
     }
 
     pub(super) fn is_congested(&self) -> bool {
-        self.has_met_queue && self.rate <= CONGESTED_RATE_MAX
+        self.has_queue() && self.rate <= CONGESTED_RATE_MAX
     }
 
     /// Returns the factor for the period and the timeout of regular probes.
     pub(super) fn probe_slowdown(&self) -> u32 {
-        let is_queue_full = self.is_congested() && self.is_latest_ack_delayed;
-        if is_queue_full || SLOWDOWN_FAILURES_MIN <= self.failed_probes { SLOWDOWN } else { 1 }
+        if self.is_congested() || SLOWDOWN_FAILURES_MIN <= self.failed_probes {
+            SLOWDOWN
+        } else {
+            1
+        }
     }
 
     pub(super) fn record_probe(&mut self, now: Now) {
         if self.probe_sent_at.replace(now).is_some() {
             self.failed_probes = self.failed_probes.saturating_add(1);
-            if 1 < self.failed_probes || self.is_latest_ack_delayed {
+            if 1 < self.failed_probes || self.has_queue() {
                 self.set_rate(self.rate / 2, now);
-                self.has_met_queue |= self.is_latest_ack_delayed;
             }
         }
     }
@@ -103,22 +102,29 @@ impl TrafficBudget {
         let sent = self.probe_sent_at.take_if(|it| is_for_latest_probe && now.since(*it) <= period);
         // The time of an earlier probe is not known, so all late acks count alike.
         let rtt = sent.map_or(period, |it| now.since(it));
-        self.is_latest_ack_delayed = shortest.is_some_and(|it| period / 4 < it.record(rtt, now));
+        self.delay_score = if shortest.is_some_and(|it| period / 4 < it.record(rtt, now)) {
+            DELAY_SCORE_MAX.min(self.delay_score + 1)
+        } else {
+            self.delay_score.saturating_sub(1)
+        };
         if sent.is_some() {
             self.failed_probes = 0;
-            let divisor = if self.has_met_queue { SLOW_GROWTH_DIVISOR } else { 1 };
+            let divisor = if self.has_queue() { SLOW_GROWTH_DIVISOR } else { 1 };
             self.set_rate(self.rate + self.rate / divisor, now);
-            self.has_met_queue &= self.rate < GOSSIP_BYTES_PER_SECOND_MAX;
         }
         sent.is_some()
     }
 
     /// Ends the effect of probes that have failed because of a partition, which is now over.
     pub(super) fn record_reconnection(&mut self, now: Now) {
-        if !self.has_met_queue {
+        if !self.has_queue() {
             (self.probe_sent_at, self.failed_probes) = (None, 0);
             self.set_rate(GOSSIP_BYTES_PER_SECOND_MAX, now);
         }
+    }
+
+    fn has_queue(&self) -> bool {
+        QUEUE_SCORE_MIN <= self.delay_score
     }
 
     fn set_rate(&mut self, rate: u64, now: Now) {
@@ -168,7 +174,12 @@ const SLOW_GROWTH_DIVISOR: u64 = 8;
 /// This outlasts congestion. Until it has passed, a route that has become longer looks like a queue.
 const SHORTEST_RTT_LIFETIME: Duration = Duration::from_secs(300);
 
-/// A single slow member halves the rate only once in each round of probes.
+/// This score is rare even if a fifth of the members are slow.
+const QUEUE_SCORE_MIN: u8 = 3;
+
+/// A full queue lets an occasional probe pass quickly, so six such acks are needed to end it.
+const DELAY_SCORE_MAX: u8 = 8;
+
 const CONGESTED_RATE_MAX: u64 = GOSSIP_BYTES_PER_SECOND_MAX / 4;
 
 const SLOWDOWN: u32 = 4;
@@ -184,18 +195,19 @@ mod tests {
         for (probes, rate, slowdown) in [
             ("+-+-+--+", 48_000, 1),
             ("+ssssssss", 48_000, 1),
+            ("+s-+s--+s-+", 48_000, 1),
             ("d+d-d-d-d-d", 48_000, 1),
-            ("D++++++D+D+DD+", 48_000, 1),
-            ("+s-s", 27_000, 1),
-            ("+s-s-s-s", 8_542, 4),
-            ("+s-s-s-s+", 9_609, 1),
-            ("+s--------sssssssssssss", 13_856, 1),
+            ("D+D+D+DD+", 48_000, 1),
+            ("+sss-s", 27_000, 1),
+            ("+ssssssss-s-s-s", 8_542, 4),
+            ("+ssssssss-s-s-s+", 9_609, 4),
+            ("+ssssssss-s-s-s+++++++", 48_000, 1),
+            ("+ssss--------sssssssssssss", 13_856, 1),
             ("----", 12_000, 1),
             ("-------", 3_000, 4),
             ("-------++++", 48_000, 1),
-            ("+---LL", 6_000, 4),
-            ("+---LL+", 3_375, 1),
-            ("+---LL++++++++++++++++++++++++", 48_000, 1),
+            ("+LLLL", 12_000, 4),
+            ("+LLLL++++", 48_000, 1),
         ] {
             let mut budget = TrafficBudget::new(Duration::from_millis(500), Now(0));
             let mut members = [ShortestRtt::default(); 3];
