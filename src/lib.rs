@@ -51,6 +51,7 @@
 //! | clusters with mixed versions | `state/catalog/level.rs` and `state/catalog/fields.rs` assign the levels; `cluster/raft/node/levels.rs` enforces them; `agent/sync/fields.rs` omits newer fields |
 //! | `lictor status` | `base/problems.rs` holds an agent's problems; `server/diagnostics/problems.rs` brings them to the servers; `cluster/raft/node/progress.rs` and `agent/sync/lag.rs` find symptoms; `api/summary.rs` collects them; `base/model/report/severity.rs` ranks them |
 //! | the history and recent changes | `state/catalog/timeline` derives them; `server/diagnostics/timeline` stores them; `base/model/report/timeline` merges the servers' records |
+//! | the audit log | `state/audit` creates the records of commands, and `api/request/audit.rs` those of other requests; `server/diagnostics/audit` stores them |
 //! | why a check is not passing | `base/model/cause.rs` |
 //! | remote execution | `base/model/cluster/remote_job`, `cli/coordination/exec`, `agent/remote_job` |
 //! | importing from Consul | `state/catalog/archive/records` reads snapshots, `server/start/takeover.rs` a data dir, and `cli/cluster/migration` a running cluster |
@@ -85,6 +86,7 @@
 //! | | `catalog` | the replicated state, and the pure function that applies a `Command` to it |
 //! | | `publish` | publishes each new state as an immutable `View` and wakes blocking queries |
 //! | | `cluster` | the traits through which other crates write, read consistently and find the leader |
+//! | | `audit` | describes each requested change, and queues its record for the audit log |
 //! | [dns](lictor_dns) | `zone` | parses zone files and looks up names in them |
 //! | | `signer` | signs the zones of files, with hickory-server |
 //! | | `responder` | turns a DNS query into its response, without sockets or a clock |

@@ -12,7 +12,8 @@ use lictor_state::acl::{Denial, TokenError};
 use lictor_state::catalog::Rejection;
 use lictor_state::cluster::ProposeError;
 
-use crate::relay::RelayError;
+use crate::relay::{NoLeader, RelayError};
+use crate::request::audit::DeniedProposal;
 use crate::request::filter::{FilterError, SchemaMismatchError};
 use lictor_agent::AgentError;
 
@@ -117,7 +118,21 @@ impl ApiError {
         } else {
             format!("{self} (token with AccessorID '{accessor}')")
         };
-        error_response(self.status(), message)
+        self.into_response_with_message(message)
+    }
+
+    fn into_response_with_message(self, message: String) -> Response {
+        let plain = HeaderValue::from_static("text/plain; charset=utf-8");
+        let mut response =
+            (self.status(), [(header::CONTENT_TYPE, plain)], message).into_response();
+        match self {
+            Self::Propose(ProposeError::NoLeader) => _ = response.extensions_mut().insert(NoLeader),
+            Self::Propose(ProposeError::Denied | ProposeError::Unauthorized(_)) => {
+                response.extensions_mut().insert(DeniedProposal);
+            }
+            _ => {}
+        }
+        response
     }
 
     fn denial(&self) -> Option<&Denial> {
@@ -198,15 +213,7 @@ impl IntoResponse for ApiError {
         if let Self::Internal(text) = &self {
             tracing::error!(error = text.as_str(), "internal error while handling a request");
         }
-        let mut response = error_response(self.status(), self.to_string());
-        if matches!(self, Self::Propose(ProposeError::NoLeader)) {
-            response.extensions_mut().insert(crate::relay::NoLeader);
-        }
-        response
+        let message = self.to_string();
+        self.into_response_with_message(message)
     }
-}
-
-fn error_response(status: StatusCode, message: String) -> Response {
-    let plain = HeaderValue::from_static("text/plain; charset=utf-8");
-    (status, [(header::CONTENT_TYPE, plain)], message).into_response()
 }

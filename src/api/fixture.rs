@@ -396,6 +396,7 @@ fn build_test_api(
     let rules = Arc::<ArcSwap<HttpRules>>::default();
     let services = ApiServices {
         consumers: Some(Arc::default()),
+        auditor: None,
         reader: reader.clone(),
         proposer: Arc::clone(&proposer),
         agent,

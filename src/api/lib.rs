@@ -88,19 +88,21 @@ use lictor_base::model::config::dns::{AnswerFormat, DnsSettings};
 use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::audit::{AuditQuery, AuditReport, Credential, Requester};
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecords};
 use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest};
-use lictor_base::model::report::history::HistoryLog;
+use lictor_base::model::report::history::{Author, HistoryLog};
 use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadOutcome, UiSettings};
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::acl::{Authorizer, DefaultPolicy, MissingRule, TokenResolver};
-use lictor_state::catalog::Command;
+use lictor_state::audit::Auditor;
 use lictor_state::catalog::archive::RecoverySettings;
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::catalog::severity::OutageHistory;
-use lictor_state::cluster::Proposer;
+use lictor_state::catalog::{Command, Reply};
+use lictor_state::cluster::{ProposeFuture, Proposer};
 use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -225,6 +227,15 @@ pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
     /// tokens lacked. `client` identifies the API caller, so that each server can check its
     /// permissions.
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>>;
+    /// Collects from all servers the audit records that `caller` may read. Also returns whether
+    /// others were hidden.
+    fn collect_audit_records<'a>(
+        &'a self,
+        _query: AuditQuery,
+        _caller: &'a Principal,
+    ) -> BoxFuture<'a, (AuditReport, bool)> {
+        Box::pin(async { Default::default() })
+    }
     /// Collects the history of services from all servers.
     fn collect_timelines(&self, query: TimelineQuery) -> FanOutFuture<'_, Vec<TimelineExtract>>;
 
@@ -382,6 +393,8 @@ pub struct ApiServices {
     pub backend: Arc<dyn AgentBackend>,
     /// `None` if consumers are not tracked.
     pub consumers: Option<Arc<ConsumerLog>>,
+    /// `None` on a client agent, and if the audit log is turned off.
+    pub auditor: Option<Arc<Auditor>>,
     /// The configured HTTP restrictions and response headers, which apply to all endpoints.
     pub rules: Arc<ArcSwap<HttpRules>>,
     /// Cancelled on shutdown to end blocking queries, which would otherwise delay it by minutes.
@@ -447,23 +460,56 @@ impl Api {
     /// # Errors
     /// Returns an error if the command cannot be committed or the catalog rejects it.
     async fn propose(&self, call: &ApiCall, command: Command) -> Result<bool, ApiError> {
-        let proposer = &self.services.proposer;
-        let reply = if call.route.rate == request::rate::RateClass::Exempt {
-            proposer.propose(&call.principal, command).await?
-        } else {
-            proposer.propose_rate_limited(&call.principal, command).await?
-        };
-        reply.into_result().map_err(|mut rejection| {
+        self.submit(call, command).await?.into_result().map_err(|mut rejection| {
             rejection.redact_for(&call.acl);
             ApiError::Rejected(rejection)
         })
     }
 
-    /// Proposes a command on this server's own authority. Only for a request whose credential is not
+    /// Like [`Api::propose`], but returns the whole reply.
+    fn submit<'a>(&'a self, call: &'a ApiCall, command: Command) -> ProposeFuture<'a, Reply> {
+        let proposer = &self.services.proposer;
+        let author = self.describe_author(call, &call.principal, Credential::CallerToken);
+        if call.route.rate == request::rate::RateClass::Exempt {
+            proposer.propose_from(author, &call.principal, command)
+        } else {
+            proposer.propose_rate_limited(author, &call.principal, command)
+        }
+    }
+
+    /// Proposes a command that belongs to an admitted request, such as a part of a restore.
+    fn submit_without_rate_limit<'a>(
+        &'a self,
+        call: &'a ApiCall,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
+        let author = self.describe_author(call, &call.principal, Credential::CallerToken);
+        self.services.proposer.propose_from(author, &call.principal, command)
+    }
+
+    /// Proposes a command on this server's own authority. Only for a request whose `credential` is not
     /// a token, after the handler has verified it.
-    async fn propose_as_server(&self, command: Command) -> Result<(), ApiError> {
-        let reply = self.services.proposer.propose_rate_limited(&Principal::Agent, command).await?;
+    async fn propose_as_server(
+        &self,
+        call: &ApiCall,
+        credential: String,
+        command: Command,
+    ) -> Result<(), ApiError> {
+        let principal = &Principal::Agent;
+        let author = self.describe_author(call, principal, Credential::Other(credential));
+        let reply = self.services.proposer.propose_rate_limited(author, principal, command).await?;
         reply.into_result().map(drop).map_err(ApiError::Rejected)
+    }
+
+    fn describe_author(
+        &self,
+        call: &ApiCall,
+        principal: &Principal,
+        credential: Credential,
+    ) -> Author {
+        let agent = Some(call.origin_agent_node(&self.options).clone());
+        let requester = Some(Requester { agent, address: Some(call.peer), credential });
+        Author { requester, ..principal.into() }
     }
 
     /// Proposes a command that is neither a check-and-set nor a lock operation.

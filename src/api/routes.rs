@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::endpoint::acl::VerifierCache;
 use crate::endpoint::deletions::DeletionLog;
 use crate::endpoint::{
-    acl, agent, catalog, consumers, coordinate, dns, event, external, failover, health, kv,
+    acl, agent, audit, catalog, consumers, coordinate, dns, event, external, failover, health, kv,
     maintenance, mesh, metrics, operator, query, session, snapshot, status, timeline, txn, ui,
 };
 use crate::read::pool::ReadPool;
@@ -43,6 +43,7 @@ pub fn router(options: ApiOptions, services: ApiServices) -> Router {
         .merge(agent::routes())
         .merge(metrics::routes())
         .merge(acl::routes())
+        .merge(audit::routes())
         .merge(ui::routes())
         .merge(mesh::routes())
         .merge(snapshot::routes())

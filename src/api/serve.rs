@@ -33,6 +33,7 @@ use crate::relay::{
     copy_forwarded_head, local_agent_forwarding_info, prepare_cross_datacenter_forward,
     relay_request,
 };
+use crate::request::audit::AuditedRequest;
 use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::params::{QueryParams, decode_percent_lossy};
 use crate::request::principal::{has_token, path_ignores_invalid_token, principal_from_head};
@@ -184,8 +185,7 @@ fn add_unavailability_hint(api: &Api, response: &mut Response) {
     }
 }
 
-/// Checks the method, then either forwards the request or parses it and calls the endpoint's
-/// handler.
+/// Checks the method, then either forwards the request or serves it.
 fn forward_or_call_handler(
     api: &Api,
     route: &Route,
@@ -218,8 +218,32 @@ fn forward_or_call_handler(
     if let Err(error) = check_route_rate(api, route, &head.method, caller.client) {
         return immediate(error.into_response());
     }
-    let (route, tokens) = (RouteInfo { path: route.path, rate }, &api.services.tokens);
-    if is_blocking || tokens.needs_server_lookup() {
+    let audited = AuditedRequest::begin(api, route.path, head, &caller);
+    let request = LocalRequest { route: RouteInfo { path: route.path, rate }, head, is_blocking };
+    let response = call_handler(api, request, handler, caller, body);
+    match audited {
+        Some(audited) => Box::pin(response.inspect(|response| audited.finish(response))),
+        None => response,
+    }
+}
+
+/// A request that this agent serves itself.
+#[derive(Clone, Copy)]
+struct LocalRequest<'a> {
+    route: RouteInfo,
+    head: &'a Parts,
+    is_blocking: bool,
+}
+
+/// Resolves the request's token, parses the request, and calls the endpoint's handler.
+fn call_handler(
+    api: &Api,
+    LocalRequest { route, head, is_blocking }: LocalRequest<'_>,
+    handler: &Arc<DynHandler>,
+    caller: HttpCaller,
+    body: Body,
+) -> ResponseFuture {
+    if is_blocking || api.services.tokens.needs_server_lookup() {
         // Only this branch needs the request head after the function returns, so clone it here
         // rather than for every request.
         let (api, head, handler) = (api.clone(), head.clone(), Arc::clone(handler));
@@ -244,7 +268,7 @@ fn forward_or_call_handler(
                 }
             })
         }
-        Err(error) => immediate(error.into_response()),
+        Err(error) => Box::pin(ready(error.into_response())),
     }
 }
 

@@ -65,6 +65,8 @@ pub enum ProblemSource {
     Backups,
     /// A server cannot read its history of services.
     History,
+    /// A server cannot save its audit log.
+    Audit,
     /// A server refuses the connections of agents.
     Connections,
     /// The host has lost an address that the agent advertises or has advertised.
@@ -97,6 +99,7 @@ impl ProblemSource {
             Self::DataDir => "data_dir",
             Self::Datacenters => "datacenters",
             Self::Backups => "backups",
+            Self::Audit => "audit",
             Self::History => "history",
             Self::Connections => "connections",
             Self::Address => "address",

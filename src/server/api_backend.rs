@@ -19,6 +19,7 @@ use lictor_base::model::cluster::member::Member;
 use lictor_base::model::config::dns::{AnswerFormat, DnsSettings};
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::audit::{AuditQuery, AuditReport};
 use lictor_base::model::report::consumers::ConsumerRecords;
 use lictor_base::model::report::explanation::ExplainRequest;
 use lictor_base::model::report::history::HistoryLog;
@@ -119,6 +120,7 @@ impl RunningAgentHandle {
             agent: self.agent.clone(),
             tokens: Arc::clone(&self.tokens),
             consumers: self.diagnostics.consumers.clone(),
+            auditor: self.diagnostics.auditor(),
             backend: self,
             rules: Arc::clone(rules),
             stop: stop.clone(),
@@ -361,6 +363,14 @@ impl AgentBackend for RunningAgentHandle {
             service,
             caller,
         ))
+    }
+
+    fn collect_audit_records<'a>(
+        &'a self,
+        query: AuditQuery,
+        caller: &'a Principal,
+    ) -> BoxFuture<'a, (AuditReport, bool)> {
+        Box::pin(self.diagnostics.collect_audit_records(&*self.tokens, query, caller))
     }
 
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {

@@ -127,20 +127,22 @@ impl CatalogAccess {
             settings::build_raft_options(config, identity, data_dir, rpc, Arc::clone(&resolver));
         let raft = host.start_raft(options, publisher).await?;
         let proposer = Arc::new(raft.clone());
-        let (backend, datacenters) = (CatalogBackend::Raft(raft), Some(datacenters));
         let diagnostics = ClusterDiagnostics::new(
             config,
             &identity.node,
             &reader,
             proposer.clone(),
-            missing,
+            (&resolver, missing),
             rpc,
         );
+        if let Some(auditor) = diagnostics.auditor() {
+            raft.audit_commands(&auditor);
+        }
         Ok(Self {
             reader,
             proposer,
-            backend,
-            datacenters,
+            backend: CatalogBackend::Raft(raft),
+            datacenters: Some(datacenters),
             primary_cache,
             tokens,
             resolver,
@@ -217,7 +219,7 @@ impl CatalogAccess {
             &identity.node,
             &reader,
             proposer.clone(),
-            missing,
+            (&resolver, missing),
             rpc,
         );
         Self {

@@ -10,3 +10,5 @@ pub mod catalog;
 pub mod publish;
 
 pub mod cluster;
+
+pub mod audit;

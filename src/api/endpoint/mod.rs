@@ -50,3 +50,5 @@ pub(crate) mod external;
 pub(crate) mod consumers;
 
 pub(crate) mod timeline;
+
+pub(crate) mod audit;

@@ -102,7 +102,7 @@ async fn commit_txn(
     let deletions: Vec<_> =
         prefixes.iter().filter_map(|(_, it)| TreeDeletion::prepare(api, call, it)).collect();
     let command = Command::Transact(Transaction { operations });
-    let reply = match api.services.proposer.propose_rate_limited(&call.principal, command).await {
+    let reply = match api.submit(call, command).await {
         Err(ProposeError::Unauthorized(Denial::Operations(denied))) => {
             return build_txn_response(api, call, Err(denials_to_json(op_indexes, &denied)), None);
         }

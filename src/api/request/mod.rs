@@ -22,3 +22,5 @@ pub(crate) mod selection;
 pub mod filter;
 
 pub mod rate;
+
+pub(crate) mod audit;

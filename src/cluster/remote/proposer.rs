@@ -7,6 +7,7 @@ use bytes::Bytes;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, RemotePrincipal};
+use lictor_base::model::report::audit::{Credential, Requester};
 use lictor_base::model::report::history::Author;
 use lictor_base::model::session::SessionId;
 use lictor_base::util::lock::lock;
@@ -296,6 +297,9 @@ pub async fn handle_client_request(
             Err(ProposeError::Peers("a node without an agent has this agent's name".to_owned()))
         }
         ClientRequestKind::Write(command) => {
+            let agent = find_changed_node(&command).cloned();
+            let requester = Requester { agent, address: None, credential: Credential::AgentToken };
+            let author = Author { requester: Some(requester), ..author };
             proposer.propose_from(author, &principal, *command).await.map(Some)
         }
         ClientRequestKind::Renew(session) => {
@@ -319,13 +323,17 @@ pub async fn handle_client_request(
 }
 
 fn changes_reserved_node(command: &Command, view: &lictor_state::catalog::View) -> bool {
-    let deregistered = match command {
+    let mut nodes = command.registrations().map(|it| &it.node).chain(find_changed_node(command));
+    nodes.any(|node| view.node(node.folded()).is_some_and(|it| it.is_reserved()))
+}
+
+/// An agent syncs only its own node, so this is also the agent's name.
+fn find_changed_node(command: &Command) -> Option<&NodeName> {
+    match command {
         Command::Deregister(deregistration) => Some(&deregistration.node),
         Command::Failover(FailoverUpdate { action: FailoverAction::Leave(node) }) => Some(node),
-        _ => None,
-    };
-    let mut nodes = command.registrations().map(|it| &it.node).chain(deregistered);
-    nodes.any(|node| view.node(node.folded()).is_some_and(|it| it.is_reserved()))
+        _ => command.registrations().next().map(|it| &it.node),
+    }
 }
 
 /// Returns whether a server accepts this command from a client agent. The others come from HTTP

@@ -75,8 +75,10 @@ fn quote_keys<'a>(keys: impl Iterator<Item = &'a String>) -> String {
     keys.map(|key| format!("`{key}`")).collect::<Vec<_>>().join(", ")
 }
 
-pub(crate) const AUDIT: IgnoreReason =
-    IgnoreReason::new(Impact::Security, "no audit log is written");
+pub(crate) const AUDIT: IgnoreReason = IgnoreReason::new(
+    Impact::Security,
+    "lictor keeps its own audit log, which `lictor audit` shows",
+);
 
 pub(crate) const AUTO_CONFIG: IgnoreReason = IgnoreReason::new(
     Impact::Security,

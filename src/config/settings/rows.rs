@@ -106,6 +106,12 @@ settings! {
         "history_retention": Duration, "`720h`", Restart => history_retention: Duration, "HistoryRetention";
         /// the disk space for that history, in MiB; a value below 4 counts as 4
         "history_max_size_mb": Integer, "64", Restart => history_size_mib_max: u16, "HistoryMaxSizeMB";
+        /// do not keep the [audit log](audit.md) on this server
+        "disable_audit_log": Bool, "`false`", Restart => disable_audit_log: bool, "DisableAuditLog";
+        /// how long a server keeps its audit records
+        "audit_retention": Duration, "`2160h`", Restart => audit_retention: Duration, "AuditRetention";
+        /// the disk space for those records, in MiB; 0 counts as 1
+        "audit_max_size_mb": Integer, "32", Restart => audit_size_mib_max: u16, "AuditMaxSizeMB";
         /// do not publish this agent's network coordinates
         "disable_coordinates": Bool, "`false`", Restart => disable_coordinates: bool, "DisableCoordinates";
         /// `false` allows [remote execution](commands.md#remote-execution) on this node

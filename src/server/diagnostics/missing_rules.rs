@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
-use lictor_state::acl::{ClusterResource, MissingRule, MissingRules, RuleSubject, TokenResolver};
+use lictor_state::acl::{
+    Authorizer, ClusterResource, MissingRule, MissingRules, RuleSubject, TokenResolver,
+};
 use lictor_state::cluster::RpcError;
 
 use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest, authorize};
@@ -58,7 +60,7 @@ impl ClusterDiagnostics {
         tokens: &dyn TokenResolver,
         client: Principal,
     ) -> Result<Vec<MissingRule>, RpcError> {
-        authorize(tokens, &client, |acl| acl.can_read_acl()).await?;
+        authorize(tokens, &client, Authorizer::can_read_acl).await?;
         Ok(self.known_missing_rules())
     }
 

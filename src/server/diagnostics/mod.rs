@@ -1,9 +1,11 @@
-//! Collects diagnostics that are not part of the catalog: the history of recent changes, the
-//! agents' problems, the consumers of services, and the ACL rules that tokens would need if the
-//! default policy were `deny`.
+//! Collects diagnostics that are not part of the catalog: the history of recent changes, the audit
+//! log, the agents' problems, the consumers of services, and the ACL rules that tokens would need if
+//! the default policy were `deny`.
 //!
-//! Only the history is saved to disk. Servers observe different events and start at different
-//! times, so all of them are queried.
+//! Only the history and the audit log are saved to disk. Servers observe different events and start
+//! at different times, so all of them are queried.
+
+pub(crate) mod audit;
 
 mod consumers;
 
@@ -28,12 +30,14 @@ use futures_util::future::join_all;
 use lictor_base::model::marker::PERMISSION_DENIED;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::principal::{Principal, RemotePrincipal};
+use lictor_base::model::report::audit::AuditQuery;
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecord};
 use lictor_base::model::report::timeline::TimelineQuery;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_config::Config;
 use lictor_state::acl::{Authorizer, MissingRule, MissingRules, TokenResolver};
+use lictor_state::audit::Auditor;
 use lictor_state::cluster::{Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::ViewReader;
 use serde::de::DeserializeOwned;
@@ -41,12 +45,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock;
 use crate::cluster::RpcEndpoint;
+use crate::diagnostics::audit::AuditLog;
 use crate::diagnostics::timeline::TimelineRecorder;
 
 pub(crate) struct ClusterDiagnostics {
+    node: NodeName,
     started: Now,
     is_server: bool,
     pub(crate) timeline: TimelineRecorder,
+    /// `None` on a client agent, and if the audit log is turned off.
+    pub(crate) audit: Option<AuditLog>,
     /// ACL rules that tokens used on this agent would need if the default policy were `deny`.
     local_missing: MissingRules,
     /// Missing ACL rules that client agents have reported to this server.
@@ -80,6 +88,8 @@ enum DiagnosticsRequest {
     Dismiss(ServiceName, RemotePrincipal, Now),
     /// Requests the dismissals of these services, which the calling server may have missed.
     Dismissals(BTreeSet<ServiceName>),
+    /// Requests the audit records that the principal may read.
+    Audit(AuditQuery, RemotePrincipal),
 }
 
 impl ClusterDiagnostics {
@@ -88,11 +98,13 @@ impl ClusterDiagnostics {
         node: &NodeName,
         reader: &ViewReader,
         proposer: Arc<dyn Proposer>,
-        local_missing: MissingRules,
+        (tokens, local_missing): (&Arc<dyn TokenResolver>, MissingRules),
         endpoint: &RpcEndpoint,
     ) -> Arc<Self> {
         Arc::new(Self {
+            node: node.clone(),
             started: clock::now(),
+            audit: AuditLog::new(config, node, reader, tokens, Arc::clone(&proposer)),
             is_server: config.server,
             timeline: TimelineRecorder::new(config, node, reader.clone(), Arc::clone(&proposer)),
             local_missing,
@@ -102,6 +114,10 @@ impl ClusterDiagnostics {
             proposer,
             transport: Arc::clone(&endpoint.transport),
         })
+    }
+
+    pub(crate) fn auditor(&self) -> Option<Arc<Auditor>> {
+        self.audit.as_ref().map(|it| Arc::clone(&it.auditor))
     }
 
     /// Handles a diagnostics call from another agent.
@@ -127,6 +143,9 @@ impl ClusterDiagnostics {
             }
             DiagnosticsRequest::Dismissals(services) => {
                 Ok(encode_message(&self.timeline.find_dismissals(&services).await))
+            }
+            DiagnosticsRequest::Audit(query, caller) => {
+                Ok(encode_message(&self.read_audit_log(tokens, query, &(&caller).into()).await?))
             }
             DiagnosticsRequest::Lookups(records) => {
                 self.store_lookups(records);
@@ -174,8 +193,9 @@ impl ClusterDiagnostics {
         request: &DiagnosticsRequest,
     ) -> Result<T, RpcError> {
         let (method, body) = (RpcMethod::Diagnostics, encode_message(request));
-        let call =
-            RpcCall { method, body, timeout: RESPONSE_TIMEOUT, connect_timeout: CONNECT_TIMEOUT };
+        let is_audit = matches!(request, DiagnosticsRequest::Audit(..));
+        let timeout = if is_audit { audit::READ_TIMEOUT } else { RESPONSE_TIMEOUT };
+        let call = RpcCall { method, body, timeout, connect_timeout: CONNECT_TIMEOUT };
         decode_message(&self.transport.call(server, call).await?)
     }
 }
@@ -184,15 +204,15 @@ impl ClusterDiagnostics {
 async fn authorize(
     tokens: &dyn TokenResolver,
     caller: &Principal,
-    is_allowed: impl FnOnce(Authorizer) -> bool,
-) -> Result<(), RpcError> {
+    is_allowed: impl FnOnce(&Authorizer) -> bool,
+) -> Result<Authorizer, RpcError> {
     if let Some(lookup) = tokens.fetch_token(caller) {
         // This only loads the token into the cache. A failure can be ignored, because the token
         // is checked below.
         let _ = lookup.await;
     }
-    let is_allowed = tokens.authorizer(caller).is_ok_and(is_allowed);
-    is_allowed.then_some(()).ok_or_else(|| RpcError::Refused(PERMISSION_DENIED.to_owned()))
+    let acl = tokens.authorizer(caller).ok().filter(is_allowed);
+    acl.ok_or_else(|| RpcError::Refused(PERMISSION_DENIED.to_owned()))
 }
 
 /// Timeout for connecting to a server. It is short, because operators often request diagnostics

@@ -143,12 +143,13 @@ impl DnsServer {
         let problems = catalog.problems.clone();
         problems.set(ProblemSource::Zones, zone_files.problems());
         let (dns, zones) = (config.to_dns_config(node), zone_files.zones());
-        let consumers = catalog.diagnostics.consumers.clone();
+        let diagnostics = &catalog.diagnostics;
         let is_superseded = catalog.backend.raft().is_some_and(|it| it.superseded_by().is_some());
         let (catalog, tokens) = (catalog.dns_catalog(), Arc::clone(&catalog.resolver));
         let mut responder =
             DnsResponder::new(catalog, tokens, dns, zones, Arc::clone(&forwarder), rng);
-        responder.consumers = consumers;
+        responder.consumers.clone_from(&diagnostics.consumers);
+        responder.auditor = diagnostics.auditor();
         responder.set_duplicate_cluster(is_superseded);
         let handler = DnsHandler::new(responder, rng);
         let stream = stream::start_listeners(

@@ -12,6 +12,10 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::{PRIMARY_REQUESTS_MAX, UPDATES_PER_SECOND_MAX};
+use lictor_base::model::principal::Principal;
+use lictor_base::model::report::audit::{
+    AuditKind, AuditResult, AuditedChange, Credential, Requester,
+};
 use lictor_base::model::zone_update::ZoneUpdate;
 use lictor_base::supervise::repeats::RepeatSuppressor;
 use lictor_base::supervise::{RateWindow, spawn_blocking};
@@ -198,9 +202,23 @@ impl DnsPrimary {
                 }
                 self.handle_dynamic_update(&key, &update, client).await
             }
-            Err(rejection) => Err(rejection),
+            Err(rejection) => {
+                self.audit_denied_update(&incoming, &rejection);
+                Err(rejection)
+            }
         };
         Some(self.build_rcode_reply(builder, result, client))
+    }
+
+    fn audit_denied_update(&self, incoming: &IncomingQuery<'_>, rejection: &PrimaryError) {
+        if matches!(rejection.rcode, ResponseCode::Refused | ResponseCode::NotAuth)
+            && let Some(auditor) = &self.responder.auditor
+            && let Some(zone) = primary::find_updated_zone(incoming)
+        {
+            let requester = describe_requester(incoming.source.ip(), "DNS client".to_owned());
+            let change = AuditedChange::new(AuditKind::Zone, "update zone", zone);
+            auditor.record_request(requester, &Principal::Anonymous, change, AuditResult::Denied);
+        }
     }
 
     fn handle_zone_transfer(
@@ -243,7 +261,8 @@ impl DnsPrimary {
                 // If the zone is not in the catalog yet, import its zone file first. Otherwise the
                 // update would create the zone without the file's records.
                 import_zone_file_if_needed(&self.responder, &update.zone).await?;
-                let outcome = commit_update(&self.responder, update).await?;
+                let requester = describe_requester(client, format!("TSIG key {key}"));
+                let outcome = commit_update(&self.responder, update, Some(requester)).await?;
                 metrics::counter!("lictor.dns.primary.updates").increment(1);
                 let (first, changes) =
                     (update.changes.first().map(|(name, _)| name), update.changes.len());
@@ -270,6 +289,10 @@ impl DnsPrimary {
         });
         Some(builder.build_rcode_reply(rcode, clock::now())).into()
     }
+}
+
+fn describe_requester(client: IpAddr, credential: String) -> Requester {
+    Requester { agent: None, address: Some(client), credential: Credential::Other(credential) }
 }
 
 /// Limits the updates of each TSIG key.

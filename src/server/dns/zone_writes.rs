@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::TSIG_FUDGE_SECONDS;
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::audit::Requester;
+use lictor_base::model::report::history::Author;
 use lictor_base::model::zone_update::{UpdateOutcome, UpdateReceipt, ZoneUpdate};
 use lictor_base::supervise::spawn_blocking;
 use lictor_dns::responder::primary::{PrimaryError, ZoneImport};
@@ -83,21 +85,26 @@ pub(super) async fn import_zone_file_if_needed(
     let receipt =
         UpdateReceipt::new(clock::now().0 / 1_000, TSIG_FUDGE_SECONDS.into(), rand::random());
     let update = import.into_update(stored.as_ref(), receipt);
-    let is_imported = commit_update(responder, &update).await? == UpdateOutcome::Done;
+    let is_imported = commit_update(responder, &update, None).await? == UpdateOutcome::Done;
     if is_imported {
         tracing::info!(zone, names, "Imported a zone file into a dynamic zone");
     }
     Ok(is_imported)
 }
 
+/// `requester` is `None` for the import of a zone file.
 pub(super) async fn commit_update(
     responder: &DnsResponder,
     update: &ZoneUpdate,
+    requester: Option<Requester>,
 ) -> Result<UpdateOutcome, PrimaryError> {
     let failed = |cause: &str| PrimaryError::new(ResponseCode::ServFail, cause);
     let proposer = responder.proposer.as_ref().ok_or_else(|| failed("this is a client agent"))?;
-    let try_propose =
-        || proposer.propose(&Principal::Agent, Command::ZoneUpdate(Box::new(update.clone())));
+    let author = Author { requester, ..Author::from(&Principal::Agent) };
+    let try_propose = || {
+        let command = Command::ZoneUpdate(Box::new(update.clone()));
+        proposer.propose_from(author.clone(), &Principal::Agent, command)
+    };
     let reply = match try_propose().await {
         // The leader was lost, so it is unknown whether the update was committed. Retrying is
         // safe: the catalog records each update's TSIG signature and does not apply it twice.

@@ -11,12 +11,17 @@ use lictor_base::model::cluster::gossip_key::KeyringOperation;
 use lictor_base::model::config::tls::Issuance;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::report::audit::{
+    AuditKind, AuditResult, AuditedChange, Credential, Requester,
+};
+use lictor_base::model::report::history::Author;
 use lictor_base::supervise::LogThrottle;
 use lictor_base::tls::ServerCertNames;
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
 use lictor_cluster::rpc::EnrolmentHandler;
 use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
+use lictor_state::audit::Auditor;
 use lictor_state::catalog::command::Enrolment;
 use lictor_state::catalog::reply::Rejection;
 use lictor_state::catalog::{Command, Reply};
@@ -43,6 +48,7 @@ pub(crate) struct CertificateIssuer {
     pub(super) proposer: Arc<dyn Proposer>,
     pub(super) members: PoolHandle,
     pub(super) tokens: Arc<dyn TokenResolver>,
+    pub(super) auditor: Option<Arc<Auditor>>,
     pub(super) refusal_warning: LogThrottle,
 }
 
@@ -67,6 +73,7 @@ impl CertificateIssuer {
                 proposer: Arc::clone(&catalog.proposer),
                 members: members.clone(),
                 tokens: Arc::clone(&catalog.resolver),
+                auditor: catalog.diagnostics.auditor(),
                 refusal_warning: LogThrottle::default(),
             })
         })
@@ -75,6 +82,7 @@ impl CertificateIssuer {
     pub(super) async fn decide(
         &self,
         CertificateRequest { node, signing_request, proof }: CertificateRequest,
+        peer: Option<SocketAddr>,
     ) -> Result<CertificateGrant, CertificateError> {
         let key = RequestedKey::from_signing_request(&signing_request).map_err(refused)?;
         let (role, membership) = match proof {
@@ -91,7 +99,7 @@ impl CertificateIssuer {
                         generate_secret(),
                     ),
                 };
-                (machine_role(is_server), Some(self.enrol(enrolment).await?))
+                (machine_role(is_server), Some(self.enrol(enrolment, peer).await?))
             }
             RequestProof::Renew => {
                 let view = self.reader.load();
@@ -127,17 +135,36 @@ impl CertificateIssuer {
     }
 
     /// Consumes one use of the join token, and returns the new machine's gossip keys and agent token.
-    async fn enrol(&self, enrolment: Enrolment) -> Result<Membership, CertificateError> {
+    async fn enrol(
+        &self,
+        enrolment: Enrolment,
+        peer: Option<SocketAddr>,
+    ) -> Result<Membership, CertificateError> {
         if uuid::Uuid::try_parse(&enrolment.node_id).is_err() {
             return Err(refused("the node ID is not a UUID"));
         }
         // Validate the token before proposing, so that an invalid one adds nothing to the Raft log.
         // The barrier ensures that this server knows a token that was just created.
         self.proposer.read_barrier(ReadConsistency::Lease).await.map_err(unavailable)?;
-        self.reader.load().check_enrolment(&enrolment, clock::now()).map_err(refused)?;
+        let requester = self.describe_requester(&enrolment, peer);
+        if let Err(error) = self.reader.load().check_enrolment(&enrolment, clock::now()) {
+            if let Some(auditor) = &self.auditor {
+                let change = AuditedChange::new(AuditKind::Enrolment, "enrol machine", "");
+                let change = AuditedChange { node: Some(enrolment.node), ..change };
+                auditor.record_request(
+                    requester,
+                    &Principal::Anonymous,
+                    change,
+                    AuditResult::Denied,
+                );
+            }
+            return Err(refused(error));
+        }
+        let author = Author { requester: Some(requester), ..Author::from(&Principal::Agent) };
         let (node, is_server) = (enrolment.node.clone(), enrolment.is_server);
         let (key, command) = (enrolment.key, Command::Enrol(Box::new(enrolment)));
-        match self.proposer.propose(&Principal::Agent, command).await.map_err(unavailable)? {
+        let reply = self.proposer.propose_from(author, &Principal::Agent, command).await;
+        match reply.map_err(unavailable)? {
             Reply::Done(_) => {}
             Reply::Rejected(Rejection::Enrolment(error)) => return Err(refused(error)),
             _ => return Err(unavailable("the enrolment was not applied")),
@@ -159,6 +186,16 @@ impl CertificateIssuer {
             agent_token: token.secret.clone(),
             servers: live_servers(&self.members.members()),
         })
+    }
+
+    fn describe_requester(&self, enrolment: &Enrolment, peer: Option<SocketAddr>) -> Requester {
+        let view = self.reader.load();
+        let name = match enrolment.secret_hash.and_then(|it| view.pki().join_token(&it)) {
+            Some(token) => format!("join token {}", token.id()),
+            None => "unknown join token".to_owned(),
+        };
+        let address = peer.map(|it| it.ip().to_canonical());
+        Requester { agent: None, address, credential: Credential::Other(name) }
     }
 
     async fn authorize_auto_encrypt(
@@ -221,7 +258,7 @@ impl EnrolmentHandler for CertificateIssuer {
     ) -> Pin<Box<dyn Future<Output = Bytes> + Send + '_>> {
         Box::pin(async move {
             let result = match serde_json::from_slice(&request) {
-                Ok(request) => self.decide(request).await,
+                Ok(request) => self.decide(request, Some(peer)).await,
                 Err(_) => Err(refused("this server does not understand the request")),
             };
             if let Err(CertificateError::Refused(reason)) = &result

@@ -289,7 +289,8 @@ impl CertificateRenewer {
         if let Some(issuer) = self.issuer.clone()
             && self.has_current_authority()
         {
-            let grant = issuer.decide(self.build_request()?).await.map_err(|it| it.to_string());
+            let grant =
+                issuer.decide(self.build_request()?, None).await.map_err(|it| it.to_string());
             result = grant.and_then(|grant| self.install(grant.certificate));
             if result.is_ok() && !is_cut_off {
                 self.members.set_rejection(None);

@@ -198,6 +198,7 @@ impl IssuerHarness {
             proposer: Arc::clone(&api.proposer),
             members: PoolHandle::start(PoolKind::Lan, &config, own, None, 1, &stop).unwrap(),
             tokens: Arc::new(WriterTokenOnly),
+            auditor: None,
             refusal_warning: LogThrottle::default(),
         };
         let server = Self { issuer, api, machine_key: new_key() };

@@ -26,6 +26,7 @@ use crate::address::AddressMove;
 use crate::api_backend::MainLoopRequest;
 use crate::catalog_access::CatalogBackend;
 use crate::cluster::ClusterService;
+use crate::diagnostics::ClusterDiagnostics;
 use crate::dns::DnsServer;
 use crate::process::notify;
 use crate::process::pid_file::PidFile;
@@ -58,6 +59,7 @@ pub(crate) struct RunningAgent {
     pub(crate) dns: DnsServer,
     pub(crate) tls: AgentTls,
     pub(crate) problems: ProblemList,
+    pub(crate) diagnostics: Arc<ClusterDiagnostics>,
     pub(crate) agent: Agent,
     pub(crate) watches: WatchSet,
     pub(crate) backend: CatalogBackend,
@@ -253,6 +255,9 @@ impl RunningAgent {
         // a new agent may start and write its own PID to that file.
         drop(self.pid_file);
         self.cluster.stop_rpc().await;
+        if let Some(log) = &self.diagnostics.audit {
+            log.close().await;
+        }
         self.backend.shutdown().await;
         // Stop gossip last, because the other members mark this agent as failed as soon as it stops
         // answering their probes.

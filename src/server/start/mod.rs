@@ -173,6 +173,7 @@ async fn start_components(
         dns,
         tls,
         problems: catalog.problems,
+        diagnostics: catalog.diagnostics,
         agent,
         backend,
         cluster,
@@ -235,8 +236,8 @@ fn build_agent_handle(
     })
 }
 
-/// Spawns the background tasks for metrics, user events, the history, duplicate clusters,
-/// problems, the DNS overlay and certificate expiry.
+/// Spawns the background tasks for metrics, user events, the history, the audit log, duplicate
+/// clusters, problems, the DNS overlay and certificate expiry.
 fn spawn_monitoring_tasks(
     handle: &Arc<RunningAgentHandle>,
     tls: &AgentTls,
@@ -252,6 +253,15 @@ fn spawn_monitoring_tasks(
         let handle = Arc::clone(handle);
         group.spawn_with_cleanup("history of services", |stop| async move {
             handle.diagnostics.timeline.run(&handle, &stop).await;
+        });
+    }
+    if handle.diagnostics.audit.is_some() {
+        let (diagnostics, problems) =
+            (Arc::clone(&handle.diagnostics), handle.problems.own.clone());
+        group.spawn("audit log", || async move {
+            if let Some(log) = &diagnostics.audit {
+                log.save_continuously(&problems).await;
+            }
         });
     }
     let (guard, members) = (Arc::clone(&handle.duplicate_guard), handle.members.clone());

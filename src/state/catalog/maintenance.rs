@@ -88,10 +88,7 @@ impl Catalog {
     }
 
     /// Returns the service of the target's maintenance record, or else that of its hold.
-    pub(in crate::catalog) fn stored_service_of(
-        &self,
-        target: &MaintenanceTarget,
-    ) -> Option<&ServiceName> {
+    pub(crate) fn stored_service_of(&self, target: &MaintenanceTarget) -> Option<&ServiceName> {
         self.maintenance(target).map_or_else(|| self.service_holding(target), |it| it.service())
     }
 

@@ -33,17 +33,7 @@ pub trait Proposer: Send + Sync + 'static {
         command: Command,
     ) -> ProposeFuture<'a, Reply>;
 
-    /// Like [`Proposer::propose`], but if another server leads, that one counts the command against
-    /// its `limits.request_limits`.
-    fn propose_rate_limited<'a>(
-        &'a self,
-        principal: &'a Principal,
-        command: Command,
-    ) -> ProposeFuture<'a, Reply> {
-        self.propose(principal, command)
-    }
-
-    /// Like [`Proposer::propose`], but the history names `author` instead of `principal`.
+    /// Like [`Proposer::propose`], but the history and the audit log name `author`.
     fn propose_from<'a>(
         &'a self,
         _author: Author,
@@ -51,6 +41,17 @@ pub trait Proposer: Send + Sync + 'static {
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
         self.propose(principal, command)
+    }
+
+    /// Like [`Proposer::propose_from`], but if another server leads, that one counts the command
+    /// against its `limits.request_limits`.
+    fn propose_rate_limited<'a>(
+        &'a self,
+        author: Author,
+        principal: &'a Principal,
+        command: Command,
+    ) -> ProposeFuture<'a, Reply> {
+        self.propose_from(author, principal, command)
     }
 
     /// Makes the leader restart a session's TTL. The session must exist.

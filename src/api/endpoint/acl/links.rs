@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use lictor_base::model::principal::Principal;
 use lictor_base::model::uuid_text::{UuidError, UuidText};
 use lictor_state::acl::PolicyTemplate;
 use lictor_state::acl::stored::{AclIdentities, AclPolicy};
@@ -70,7 +71,10 @@ pub(super) async fn store_linked_builtin_policy(
     let unstored = api.services.reader.load().unstored_read_only_policy();
     let Some(policy) = unstored.filter(|it| links.contains(&it.id)) else { return Ok(()) };
     // A login has no token, and storing the policy grants nothing.
-    api.propose_as_server(Command::AclPolicySet(Box::new(AclPolicy::clone(&policy)))).await
+    // No caller has asked for this, so the audit log omits it.
+    let command = Command::AclPolicySet(Box::new(AclPolicy::clone(&policy)));
+    let reply = api.services.proposer.propose(&Principal::Agent, command).await?;
+    reply.into_result().map(drop).map_err(ApiError::Rejected)
 }
 
 /// Resolves policy links (by ID or name) to policy IDs, without duplicates.

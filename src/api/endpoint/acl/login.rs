@@ -140,7 +140,8 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     store_linked_builtin_policy(&api, &token.policies).await?;
     let accessor = token.accessor.clone();
     let login = AclLogin { token, method: method.modify_revision };
-    api.propose_as_server(Command::AclLogin(Box::new(login))).await?;
+    let credential = format!("login with {}", method.name);
+    api.propose_as_server(&call, credential, Command::AclLogin(Box::new(login))).await?;
     stored_token_response(&api, &call, &accessor, SecretVisibility::Visible)
 }
 

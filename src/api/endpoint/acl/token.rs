@@ -70,7 +70,8 @@ pub(super) async fn bootstrap_acl(
     };
     let accessor = token.accessor.clone();
     let command = AclBootstrap { token, after: last_bootstrap };
-    api.propose_as_server(Command::AclBootstrap(Box::new(command))).await?;
+    api.propose_as_server(&call, "bootstrap".to_owned(), Command::AclBootstrap(Box::new(command)))
+        .await?;
     stored_token_response(&api, &call, &accessor, SecretVisibility::Bootstrap)
 }
 

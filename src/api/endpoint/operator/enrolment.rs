@@ -71,7 +71,7 @@ async fn create_join_token(api: Api, call: ApiCall, body: Body) -> Result<Respon
     {
         // If this fails too, the token still expires, and the caller discards its secret.
         let revoke = Command::JoinTokenRevoke(JoinTokenRevoke { secret_hash: token.secret_hash });
-        let _ = api.services.proposer.propose(&call.principal, revoke).await;
+        let _ = api.submit_without_rate_limit(&call, revoke).await;
         return Err(error);
     }
     let mut cluster = api.services.proposer.cluster_status();

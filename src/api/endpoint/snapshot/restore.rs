@@ -75,7 +75,7 @@ pub(crate) async fn restore_snapshot(
         // Discard the snapshot chunks that were already replicated. If this fails too, the leader
         // discards them after a timeout.
         let command = Command::DropStaged(AbortRestore { restore: id });
-        let _ = api.services.proposer.propose(&call.principal, command).await;
+        let _ = api.submit_without_rate_limit(&call, command).await;
     }
     restored?;
     record_elapsed_ms("consul.raft.restoreUserSnapshot", started);
@@ -229,7 +229,7 @@ async fn propose_restore_command(
     call: &ApiCall,
     command: Command,
 ) -> Result<(), ApiError> {
-    match api.services.proposer.propose(&call.principal, command).await? {
+    match api.submit_without_rate_limit(call, command).await? {
         Reply::Done(_) => Ok(()),
         Reply::Rejected(reject) => Err(ApiError::Rejected(reject)),
         other @ (Reply::CasMismatch

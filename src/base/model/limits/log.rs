@@ -36,6 +36,15 @@ pub const TIMELINE_EVENTS_MAX: usize = 1_000;
 /// Maximum number of changes of instance counts that one server adds to such a response.
 pub const TIMELINE_STEPS_MAX: usize = 20_000;
 
+/// Maximum length of a key or an ID in an audit record. A longer one is truncated.
+pub const AUDIT_TARGET_BYTES_MAX: usize = 1_024;
+
+/// Maximum number of audit records of one category that wait for the disk.
+pub const AUDIT_QUEUED_MAX: usize = 8_192;
+
+/// The size of the audit records after which one server ends a page.
+pub const AUDIT_PAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
+
 /// Maximum length of a problem's subject, cause and next step.
 pub const PROBLEM_TEXT_CHARS_MAX: usize = 500;
 

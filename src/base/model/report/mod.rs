@@ -1,6 +1,7 @@
 //! Defines the diagnostic reports that agents produce and the CLI displays.
 
 pub mod agent_problem;
+pub mod audit;
 pub mod caveat;
 pub mod consumers;
 pub mod drain;

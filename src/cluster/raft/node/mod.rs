@@ -66,6 +66,7 @@ use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use lictor_state::acl::TokenResolver;
+use lictor_state::audit::Auditor;
 use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::{
     ClusterStatus, LeaderContact, Leadership, PeerChange, PeerReport, ProposeError, ProposeFuture,
@@ -176,6 +177,7 @@ struct RaftNodeInner {
     /// The sessions renewed while this server is the leader.
     renewals: SessionRenewals,
     admit_forwarded_write: std::sync::OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    auditor: std::sync::OnceLock<Arc<Auditor>>,
     /// Background tasks that run until shutdown.
     tasks: Mutex<JoinSet<()>>,
     /// Cancelled once openraft has stopped and cannot be restarted in this process.
@@ -413,10 +415,11 @@ impl Proposer for RaftNode {
 
     fn propose_rate_limited<'a>(
         &'a self,
+        author: Author,
         principal: &'a Principal,
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
-        Box::pin(self.propose_command(principal.into(), principal, command, true))
+        Box::pin(self.propose_command(author, principal, command, true))
     }
 
     fn renew_session<'a>(

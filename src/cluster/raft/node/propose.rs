@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::report::history::{Attribution, Author};
+use lictor_state::audit::Auditor;
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{ProposeError, RpcMethod};
 use openraft::ServerState;
@@ -93,6 +94,12 @@ impl RaftNode {
         self.inner.admit_forwarded_write.get_or_init(|| Box::new(admit));
     }
 
+    /// Records the commands that are proposed at this server. Those that another server forwards
+    /// are recorded there.
+    pub fn audit_commands(&self, auditor: &Arc<Auditor>) {
+        self.inner.auditor.get_or_init(|| Arc::clone(auditor));
+    }
+
     pub(super) async fn propose_command(
         &self,
         author: Author,
@@ -102,7 +109,11 @@ impl RaftNode {
     ) -> Result<Reply, ProposeError> {
         let (names, started) = (command.metrics(), Instant::now());
         metrics::counter!("consul.client.rpc").increment(1);
+        let audit = self.inner.auditor.get().and_then(|it| it.begin(&author, principal, &command));
         let result = self.encode_and_propose(author, principal, command, is_rate_limited).await;
+        if let Some(audit) = audit {
+            audit.finish(&result);
+        }
         if let Some(names) = names {
             record_propose_time(names, started.elapsed());
         }

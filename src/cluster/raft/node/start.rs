@@ -215,6 +215,7 @@ pub(in crate::raft) async fn start_with_storage(
             tokens: options.tokens,
             renewals: SessionRenewals::default(),
             admit_forwarded_write: std::sync::OnceLock::new(),
+            auditor: std::sync::OnceLock::new(),
             tasks: Mutex::default(),
             terminated: CancellationToken::new(),
         }),

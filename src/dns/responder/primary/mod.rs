@@ -40,6 +40,7 @@ pub use self::tsig::sign_request;
 pub use self::update::outcome_to_rcode;
 use crate::responder::wire::question;
 use crate::responder::{DnsTransport, IncomingQuery, QueryContext};
+use crate::zone::folded_name;
 
 /// The work that the caller must perform for a request that passed authentication and
 /// authorization.
@@ -148,6 +149,14 @@ pub fn update_needs_deduplication_nonce(incoming: &IncomingQuery<'_>) -> bool {
 pub fn is_signed_update(incoming: &IncomingQuery<'_>) -> bool {
     question::parse_query(incoming, true)
         .is_ok_and(|it| it.header.opcode == OpCode::Update && it.signature_at.is_some())
+}
+
+/// Returns the zone that a message asks to update, or `None` if it is not an update.
+#[must_use]
+pub fn find_updated_zone(incoming: &IncomingQuery<'_>) -> Option<String> {
+    let question = question::parse_query(incoming, true).ok()?;
+    (question.header.opcode == OpCode::Update)
+        .then(|| folded_name(&question.section.name.to_name()))
 }
 
 #[cfg(test)]

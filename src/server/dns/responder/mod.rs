@@ -21,6 +21,7 @@ use lictor_dns::responder::{
 };
 use lictor_dns::zone::ZoneSet;
 use lictor_state::acl::{Authorizer, TokenResolver};
+use lictor_state::audit::Auditor;
 use lictor_state::catalog::View;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
@@ -62,6 +63,7 @@ pub(crate) struct DnsResponder {
     pub(in crate::dns) node: NodeName,
     /// `None` if consumers are not tracked.
     pub(in crate::dns) consumers: Option<Arc<ConsumerLog>>,
+    pub(in crate::dns) auditor: Option<Arc<Auditor>>,
 }
 
 /// The state needed to answer a batch of queries, loaded once per batch.
@@ -115,6 +117,7 @@ impl DnsResponder {
             seed,
             node,
             consumers: None,
+            auditor: None,
         }
     }
 

@@ -52,7 +52,7 @@ pub use self::excerpt::{
 pub use self::macros::CommandMetricNames;
 use self::macros::{commands, endpoint_metric_names, fsm_metric_names, kv_metric_names};
 pub use self::overlay::{OutageBaseline, overlay_node_health, overlay_own_commands};
-pub(super) use self::registration::has_node_attributes;
+pub(crate) use self::registration::has_node_attributes;
 use self::serial::DnsTables;
 pub use self::serial::{DnsSettingsChanged, is_newer_serial};
 use crate::acl::auth_method::{AuthMethod, BindingRule};

@@ -158,7 +158,7 @@ fn upsert_node(
 }
 
 /// Returns whether registering `name` with `attributes` leaves every byte of `node` unchanged.
-pub(in crate::catalog) fn has_node_attributes(
+pub(crate) fn has_node_attributes(
     node: &Node,
     name: &NodeName,
     attributes: &NodeAttributes,

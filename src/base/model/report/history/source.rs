@@ -5,9 +5,12 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::model::principal::{Principal, RemotePrincipal};
+use crate::model::report::audit::Requester;
 use crate::model::uuid_text::UuidText;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeSource {
     File,
@@ -32,6 +35,9 @@ pub struct Author {
     /// The API caller. It is identified by its secret, so that an agent can name only a token that
     /// it has seen.
     pub caller: Option<RemotePrincipal>,
+    /// Set by the server that has received the request, for its audit log.
+    #[serde(skip)]
+    pub requester: Option<Requester>,
 }
 
 /// The source of a change, as the Raft log and the history store it. It contains no secret.
@@ -64,7 +70,7 @@ impl ChangeSource {
 
 impl From<ChangeSource> for Author {
     fn from(source: ChangeSource) -> Self {
-        Self { source, caller: None }
+        Self { source, ..Self::default() }
     }
 }
 
@@ -73,7 +79,7 @@ impl From<&Principal> for Author {
         match principal {
             Principal::Agent | Principal::Dns => ChangeSource::Leader.into(),
             Principal::Token(_) | Principal::Anonymous => {
-                Self { source: ChangeSource::Api, caller: Some(principal.into()) }
+                Self { source: ChangeSource::Api, caller: Some(principal.into()), requester: None }
             }
         }
     }

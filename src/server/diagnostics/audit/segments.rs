@@ -1,0 +1,175 @@
+//! Stores the audit records of one category as JSON lines, in files that are deleted oldest first.
+//!
+//! Lines that cannot be saved stay in memory, and count towards the same size limit.
+
+use std::collections::VecDeque;
+use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use fs_err::OpenOptions;
+use fs_err::os::unix::fs::OpenOptionsExt as _;
+use lictor_base::model::report::audit::AuditRecord;
+use lictor_base::model::time::Now;
+use lictor_state::audit::AuditCategory;
+
+pub(super) struct SegmentedLog {
+    pub(super) category: AuditCategory,
+    /// `None` without a data directory.
+    dir: Option<PathBuf>,
+    bytes_max: u64,
+    /// Oldest first.
+    segments: VecDeque<Segment>,
+    /// The size of all segments.
+    bytes: u64,
+    next_number: u64,
+    is_loaded: bool,
+}
+
+pub(super) struct Segment {
+    path: Option<PathBuf>,
+    pub(super) summary: SegmentSummary,
+    saved_bytes: u64,
+    unsaved: Vec<u8>,
+}
+
+/// The number of changes in a segment, and the times of the earliest and the latest.
+#[derive(Clone, Copy, Default)]
+pub(super) struct SegmentSummary {
+    pub(super) count: u64,
+    pub(super) first: Now,
+    pub(super) last: Now,
+}
+
+impl SegmentedLog {
+    pub(super) fn new(category: AuditCategory, dir: Option<PathBuf>, bytes_max: u64) -> Self {
+        let segments = VecDeque::new();
+        Self { category, dir, bytes_max, segments, bytes: 0, next_number: 1, is_loaded: false }
+    }
+
+    /// Finds this category's files among `paths`, and puts them before the segments in memory.
+    pub(super) fn load(&mut self, paths: &[PathBuf]) -> io::Result<()> {
+        if self.is_loaded {
+            return Ok(());
+        }
+        let parse_number = |path: &Path| -> Option<u64> {
+            let name = path.file_name()?.to_str()?.strip_prefix(self.category.as_str())?;
+            name.strip_prefix('.')?.strip_suffix(".jsonl")?.parse().ok()
+        };
+        let mut files: Vec<_> =
+            paths.iter().filter_map(|path| Some((parse_number(path)?, path))).collect();
+        files.sort();
+        let mut loaded = VecDeque::new();
+        for (_, path) in &files {
+            let (lines, mut summary) = (fs_err::read(path)?, SegmentSummary::default());
+            parse_lines(&lines).for_each(|(record, _)| summary.add(&record));
+            // A crash may have torn the last line, which must not damage the next.
+            let unsaved = Vec::from_iter(lines.last().filter(|it| **it != b'\n').map(|_| b'\n'));
+            let (path, saved_bytes) = (Some((*path).clone()), lines.len() as u64);
+            loaded.push_back(Segment { path, summary, saved_bytes, unsaved });
+        }
+        self.next_number = files.last().map_or(1, |(number, _)| number.saturating_add(1));
+        self.is_loaded = true;
+        loaded.append(&mut self.segments);
+        self.bytes = loaded.iter().map(Segment::bytes).sum();
+        self.segments = loaded;
+        Ok(())
+    }
+
+    /// Starts a new segment if the last one is full, or began more than `span_max` ago.
+    pub(super) fn append(&mut self, record: &AuditRecord, span_max: Duration) {
+        let has_space = |it: &Segment| {
+            it.bytes() < self.bytes_max / SEGMENTS_PER_LOG
+                && record.time.0.since(it.summary.first) < span_max
+        };
+        if !self.segments.back().is_some_and(has_space) {
+            let summary = SegmentSummary::default();
+            self.segments.push_back(Segment {
+                path: None,
+                summary,
+                saved_bytes: 0,
+                unsaved: vec![],
+            });
+        }
+        let Some(segment) = self.segments.back_mut() else { return };
+        let before = segment.bytes();
+        // Writing to a `Vec` cannot fail.
+        let _ = serde_json::to_writer(&mut segment.unsaved, record);
+        segment.unsaved.push(b'\n');
+        segment.summary.add(record);
+        self.bytes += segment.bytes() - before;
+    }
+
+    /// Deletes the oldest segment if the log is too large, or if all its records are before `cutoff`.
+    pub(super) fn delete_oldest(&mut self, cutoff: Now) -> Option<SegmentSummary> {
+        let is_too_large = self.bytes_max < self.bytes;
+        let oldest = self.segments.pop_front_if(|it| is_too_large || it.summary.last < cutoff)?;
+        self.bytes -= oldest.bytes();
+        // After a failure, the next start finds the file and tries again.
+        let _ = oldest.path.map(fs_err::remove_file);
+        Some(oldest.summary)
+    }
+
+    pub(super) fn save(&mut self) -> io::Result<()> {
+        let Some(dir) = &self.dir else { return Ok(()) };
+        for segment in self.segments.iter_mut().filter(|it| !it.unsaved.is_empty()) {
+            let path = segment.path.get_or_insert_with(|| {
+                self.next_number += 1;
+                dir.join(format!("{}.{:06}.jsonl", self.category.as_str(), self.next_number - 1))
+            });
+            let mut options = OpenOptions::new();
+            let mut file = options.write(true).create(true).mode(0o600).open(&*path)?;
+            // This overwrites what a failed attempt has left, and follows a deletion of the file.
+            let offset = file.metadata()?.len().min(segment.saved_bytes);
+            file.seek(SeekFrom::Start(offset))?;
+            file.write_all(&segment.unsaved)?;
+            self.bytes -= segment.saved_bytes - offset;
+            segment.saved_bytes = offset + std::mem::take(&mut segment.unsaved).len() as u64;
+        }
+        Ok(())
+    }
+
+    pub(super) fn segments(&self) -> impl Iterator<Item = &Segment> {
+        self.segments.iter()
+    }
+}
+
+impl Segment {
+    /// Passes each record to `visit` with the length of its line. Returns the number of changes that
+    /// could not be read.
+    pub(super) fn read(&self, mut visit: impl FnMut(AuditRecord, usize)) -> u64 {
+        let mut lines = Vec::new();
+        if let Some(Ok(file)) = self.path.as_ref().map(fs_err::File::open) {
+            // The returned count reveals an error.
+            let _ = file.take(self.saved_bytes).read_to_end(&mut lines);
+        }
+        lines.push(b'\n');
+        lines.extend(&self.unsaved);
+        let mut missing = self.summary.count;
+        for (record, bytes) in parse_lines(&lines) {
+            missing = missing.saturating_sub(record.count);
+            visit(record, bytes);
+        }
+        missing
+    }
+
+    fn bytes(&self) -> u64 {
+        self.saved_bytes + self.unsaved.len() as u64
+    }
+}
+
+impl SegmentSummary {
+    fn add(&mut self, record: &AuditRecord) {
+        self.first = if self.count == 0 { record.time.0 } else { self.first.min(record.time.0) };
+        self.last = self.last.max(record.end().0);
+        self.count = self.count.saturating_add(record.count);
+    }
+}
+
+fn parse_lines(lines: &[u8]) -> impl Iterator<Item = (AuditRecord, usize)> {
+    let lines = lines.split(|byte| *byte == b'\n');
+    lines.filter_map(|line| Some((serde_json::from_slice(line).ok()?, line.len())))
+}
+
+/// A full log drops this fraction of its records at once.
+const SEGMENTS_PER_LOG: u64 = 8;

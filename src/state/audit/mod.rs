@@ -1,0 +1,380 @@
+//! Creates the records of the audit log, and queues them for the task that saves them.
+//!
+//! The server that receives a request records it, whichever server leads. It alone knows the
+//! caller's agent and its own denials, and no other server has to support the audit log.
+//!
+//! Invariants:
+//! - Recording neither waits nor fails. A record that finds its queue full is counted.
+//! - A caller cannot avoid its record by disconnecting, because [`PendingAudit`] writes it when it is
+//!   dropped.
+//! - Each [`AuditCategory`] has its own queue, disk space and log rate, so a flood displaces only
+//!   records of its own category.
+
+mod describe;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lictor_base::model::limits::AUDIT_QUEUED_MAX;
+use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::Principal;
+use lictor_base::model::report::audit::{
+    AuditCaller, AuditKind, AuditRecord, AuditResult, AuditTime, AuditedChange, Credential,
+    Requester, StatedAuthor,
+};
+use lictor_base::model::report::history::{Author, ChangeSource};
+use lictor_base::model::time::Now;
+use lictor_base::supervise::Throttle;
+use lictor_base::util::lock::lock;
+use lictor_base::util::rate::TokenBucket;
+use tokio::sync::Notify;
+
+use self::describe::{DescribedChange, describe_command, describe_token};
+use crate::acl::stored::SecretHash;
+use crate::acl::{Authorizer, TokenResolver};
+use crate::catalog::{Command, Reply};
+use crate::cluster::ProposeError;
+use crate::publish::ViewReader;
+
+pub struct Auditor {
+    server: NodeName,
+    reader: ViewReader,
+    tokens: Arc<dyn TokenResolver>,
+    clock: fn() -> Now,
+    queues: [CategoryQueue; AuditCategory::ALL.len()],
+    queued: Notify,
+}
+
+/// The records that share a queue and a part of the disk space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AuditCategory {
+    Keys,
+    /// Registrations, maintenance, queries and zones.
+    Catalog,
+    Denials,
+    /// Tokens without `acl:write`, and the enrolment of client agents.
+    Tokens,
+    ExpiringManagement,
+    /// Tokens with `acl:write` that do not expire.
+    Management,
+    /// Policies, roles, auth methods and binding rules.
+    Policies,
+    /// Servers, the CA, the keyring and snapshots.
+    Cluster,
+}
+
+#[derive(Default)]
+pub struct QueuedRecords {
+    pub records: Vec<AuditRecord>,
+    /// The number of records that found the queue full, and the times of the first and the last.
+    pub overflow: Option<(u64, Now, Now)>,
+}
+
+/// The records of a command whose result is not known yet.
+pub struct PendingAudit<'a> {
+    auditor: &'a Auditor,
+    requester: Requester,
+    principal: &'a Principal,
+    /// Resolved beforehand, because the command may delete its own token.
+    caller: Option<AuditCaller>,
+    stated_author: Option<StatedAuthor>,
+    changes: Vec<DescribedChange>,
+    result: AuditResult,
+}
+
+struct CategoryQueue {
+    queued: Mutex<QueuedRecords>,
+    log_throttle: Throttle,
+    /// The number of log lines that were omitted since the last one.
+    unlogged: Mutex<u64>,
+}
+
+impl Auditor {
+    #[must_use]
+    pub fn new(
+        server: NodeName,
+        reader: ViewReader,
+        tokens: Arc<dyn TokenResolver>,
+        clock: fn() -> Now,
+    ) -> Self {
+        let queues = AuditCategory::ALL.map(|_| CategoryQueue {
+            queued: Mutex::default(),
+            log_throttle: Throttle::new(TokenBucket::new(LOG_LINE_INTERVAL, LOG_LINES_BURST)),
+            unlogged: Mutex::default(),
+        });
+        Self { server, reader, tokens, clock, queues, queued: Notify::new() }
+    }
+
+    /// Describes a command that is about to be proposed. Returns `None` if it is not recorded.
+    #[must_use]
+    pub fn begin<'a>(
+        &'a self,
+        author: &Author,
+        principal: &'a Principal,
+        command: &Command,
+    ) -> Option<Box<PendingAudit<'a>>> {
+        let requester = match (&author.requester, author.source) {
+            (Some(requester), _) => requester.clone(),
+            (None, ChangeSource::Leader | ChangeSource::Kubernetes) => return None,
+            (None, _) => {
+                let agent = Some(self.server.clone());
+                Requester { agent, address: None, credential: Credential::AgentToken }
+            }
+        };
+        let changes = describe_command(&self.reader.load(), command);
+        if changes.is_empty() {
+            return None;
+        }
+        let has_statement =
+            requester.credential == Credential::AgentToken && author.source != ChangeSource::Agent;
+        let stated_author = has_statement.then(|| StatedAuthor {
+            source: author.source,
+            caller: author.caller.as_ref().and_then(|it| self.identify(&it.into())),
+        });
+        let caller = match &requester.credential {
+            Credential::Other(name) => Some(name_caller(name)),
+            Credential::CallerToken | Credential::AgentToken => self.identify(principal),
+        };
+        let (auditor, result) = (self, AuditResult::Unknown);
+        Some(Box::new(PendingAudit {
+            auditor,
+            requester,
+            principal,
+            caller,
+            stated_author,
+            changes,
+            result,
+        }))
+    }
+
+    /// Records a request that has proposed no command.
+    pub fn record_request(
+        &self,
+        requester: Requester,
+        principal: &Principal,
+        change: AuditedChange,
+        result: AuditResult,
+    ) {
+        let caller = match &requester.credential {
+            Credential::Other(name) => Some(name_caller(name)),
+            Credential::CallerToken | Credential::AgentToken => None,
+        };
+        let changes = vec![DescribedChange::new(AuditCategory::Cluster, change)];
+        let (auditor, stated_author) = (self, None);
+        drop(PendingAudit {
+            auditor,
+            requester,
+            principal,
+            caller,
+            stated_author,
+            changes,
+            result,
+        });
+    }
+
+    pub async fn wait_for_records(&self) {
+        self.queued.notified().await;
+    }
+
+    #[must_use]
+    pub fn take_records(&self, category: AuditCategory) -> QueuedRecords {
+        self.queue(category).map(|it| std::mem::take(&mut *lock(&it.queued))).unwrap_or_default()
+    }
+
+    /// Returns `None` if no token has the principal's secret.
+    fn identify(&self, principal: &Principal) -> Option<AuditCaller> {
+        let Some(secret) = self.tokens.token_secret_for_principal(principal) else {
+            return Some(name_caller(match principal {
+                Principal::Agent => "server",
+                Principal::Token(_) | Principal::Anonymous | Principal::Dns => "anonymous",
+            }));
+        };
+        match self.reader.load().acl_token_by_secret(SecretHash::from_secret(secret.as_str())) {
+            Some(token) => Some(describe_token(&token)),
+            // A secondary datacenter knows only the accessor ID of a global token.
+            None => self
+                .tokens
+                .token_accessor(principal)
+                .map(|accessor| AuditCaller { name: String::new(), accessor: Some(accessor) }),
+        }
+    }
+
+    fn enqueue(&self, category: AuditCategory, record: AuditRecord) {
+        let Some(queue) = self.queue(category) else { return };
+        if category.is_logged() {
+            queue.log(&record);
+        }
+        let mut queued = lock(&queue.queued);
+        if queued.records.is_empty() {
+            self.queued.notify_one();
+        }
+        if queued.records.len() < AUDIT_QUEUED_MAX {
+            queued.records.push(record);
+        } else {
+            let AuditTime(now) = record.time;
+            let (count, first, _) = queued.overflow.unwrap_or((0, now, now));
+            queued.overflow = Some((count + 1, first, now));
+        }
+    }
+
+    fn queue(&self, category: AuditCategory) -> Option<&CategoryQueue> {
+        self.queues.get(category as usize)
+    }
+}
+
+impl PendingAudit<'_> {
+    pub fn finish(mut self: Box<Self>, result: &Result<Reply, ProposeError>) {
+        self.result = match result {
+            Ok(Reply::Done(_) | Reply::Transacted(_)) => AuditResult::Ok,
+            Ok(reply) if reply.clone().into_result() == Ok(true) => AuditResult::Ok,
+            Ok(_) => AuditResult::Failed,
+            Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => AuditResult::Denied,
+            Err(ProposeError::Unknown | ProposeError::Unconfirmed(_)) => AuditResult::Unknown,
+            // No leader has judged the command, and the caller may repeat it at another server.
+            Err(
+                ProposeError::NoLeader
+                | ProposeError::Storage(_)
+                | ProposeError::TooLarge { .. }
+                | ProposeError::Peers(_)
+                | ProposeError::Stopping
+                | ProposeError::RateLimited,
+            ) => return self.changes.clear(),
+        };
+    }
+}
+
+impl Drop for PendingAudit<'_> {
+    fn drop(&mut self) {
+        let (auditor, result) = (self.auditor, self.result);
+        // A follower may have received a new token only while it waited for the leader.
+        let caller = self.caller.take().or_else(|| auditor.identify(self.principal));
+        let is_denial =
+            result == AuditResult::Denied || (caller.is_none() && result != AuditResult::Ok);
+        let caller = caller.unwrap_or_else(|| name_caller("unknown token"));
+        let time = AuditTime((auditor.clock)());
+        for DescribedChange { category, mut change, is_id_new } in self.changes.drain(..) {
+            if is_id_new && matches!(result, AuditResult::Denied | AuditResult::Failed) {
+                change.id = None;
+            }
+            let record = AuditRecord {
+                time,
+                server: auditor.server.clone(),
+                caller: caller.clone(),
+                agent: self.requester.agent.clone(),
+                address: self.requester.address,
+                stated_author: self.stated_author.clone(),
+                change,
+                result,
+                count: 1,
+                last_time: None,
+            };
+            auditor.enqueue(if is_denial { AuditCategory::Denials } else { category }, record);
+        }
+    }
+}
+
+impl CategoryQueue {
+    fn log(&self, record: &AuditRecord) {
+        if !self.log_throttle.try_take() {
+            *lock(&self.unlogged) += 1;
+            return;
+        }
+        let omitted = std::mem::take(&mut *lock(&self.unlogged));
+        let AuditRecord { caller, change, .. } = record;
+        let node = change.node.as_ref().map(NodeName::as_str);
+        tracing::info!(
+            action = &*change.action,
+            name = Some(change.target.as_str()).filter(|it| !it.is_empty()).or(node),
+            id = change.id.as_ref().map(tracing::field::display),
+            result = record.result.as_str(),
+            caller = caller.name,
+            accessor = caller.accessor.as_ref().map(tracing::field::display),
+            agent = record.agent.as_ref().map(NodeName::as_str),
+            omitted_before = (0 < omitted).then_some(omitted),
+            "Audited change"
+        );
+    }
+}
+
+impl AuditCategory {
+    pub const ALL: [Self; 8] = [
+        Self::Keys,
+        Self::Catalog,
+        Self::Denials,
+        Self::Tokens,
+        Self::ExpiringManagement,
+        Self::Management,
+        Self::Policies,
+        Self::Cluster,
+    ];
+
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Keys => "keys",
+            Self::Catalog => "catalog",
+            Self::Denials => "denials",
+            Self::Tokens => "tokens",
+            Self::ExpiringManagement => "expiring-management",
+            Self::Management => "management",
+            Self::Policies => "policies",
+            Self::Cluster => "cluster",
+        }
+    }
+
+    /// Returns this category's part of the total disk space.
+    #[must_use]
+    pub fn share_of(self, bytes: u64) -> u64 {
+        let parts = match self {
+            Self::Keys => 12,
+            Self::Catalog => 7,
+            Self::Tokens => 4,
+            Self::Denials | Self::Management | Self::Policies | Self::Cluster => 2,
+            Self::ExpiringManagement => 1,
+        };
+        bytes / 32 * parts
+    }
+
+    fn is_logged(self) -> bool {
+        !matches!(self, Self::Keys | Self::Catalog | Self::Denials)
+    }
+}
+
+impl Authorizer {
+    /// Returns whether the token may read the target of a change. Every record also needs `acl:read`.
+    #[must_use]
+    pub fn can_read_audited_change(&self, change: &AuditedChange) -> bool {
+        let target = change.target.as_str();
+        let can_read_target = match change.kind {
+            AuditKind::Key if change.action == AuditedChange::DELETE_TREE => {
+                self.can_read_key(target)
+            }
+            _ if target.is_empty() => true,
+            AuditKind::Key => self.can_read_key(target),
+            AuditKind::Query => self.can_read_query(target) || self.can_write_acl(),
+            AuditKind::Server => self.can_read_operator(),
+            // DNS serves a zone to everyone, and the other targets are nodes, services or ACLs.
+            AuditKind::Registration
+            | AuditKind::Maintenance
+            | AuditKind::Zone
+            | AuditKind::Acl
+            | AuditKind::Enrolment
+            | AuditKind::Ca
+            | AuditKind::Keyring
+            | AuditKind::Snapshot => true,
+            AuditKind::Other => self.can_write_acl(),
+        };
+        can_read_target
+            && change.service.as_ref().is_none_or(|it| self.can_read_service(it))
+            && change.node.as_ref().is_none_or(|it| self.can_read_node(it))
+    }
+}
+
+fn name_caller(name: &str) -> AuditCaller {
+    AuditCaller { name: name.to_owned(), accessor: None }
+}
+
+const LOG_LINE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// After this many log lines, a category gets at most one per `LOG_LINE_INTERVAL`.
+const LOG_LINES_BURST: u32 = 100;
