@@ -105,6 +105,11 @@ enum TopCommand {
         after_help = "lictor agent -dev\nlictor agent -server -bootstrap-expect 1 -data-dir /var/lib/lictor -config-dir /etc/lictor.d"
     )]
     Agent(agent::Flags),
+    /// Shows who changed what, from the servers' audit logs
+    #[command(
+        after_help = "lictor audit -since 8h -key app/\nlictor audit -since 720h -accessor-id 4f1c9a2e\nTimes are UTC."
+    )]
+    Audit(security::audit::Flags),
     /// Lists datacenters, nodes and services
     #[command(subcommand)]
     Catalog(discovery::catalog::CatalogCommand),
@@ -290,6 +295,7 @@ fn dispatch(
     match cli.command {
         TopCommand::Acl(command) => security::acl::run(&command, output)?,
         TopCommand::Agent(flags) => return agent::run(flags, server),
+        TopCommand::Audit(flags) => security::audit::run(&flags, output)?,
         TopCommand::Catalog(command) => discovery::catalog::run(&command, output)?,
         TopCommand::Compare(flags) => cluster::migration::compare::run(&flags, output)?,
         TopCommand::Complete(flags) => help::completion::run(&flags, &tree, output)?,

@@ -25,7 +25,10 @@ pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Services and keys", &["services", "maint", "failover", "kv"]),
     ("Coordination", &["watch", "lock", "event", "exec"]),
-    ("Security", &["invite", "acl", "login", "logout", "tls", "keygen", "keyring", "dnssec"]),
+    (
+        "Security",
+        &["invite", "acl", "audit", "login", "logout", "tls", "keygen", "keyring", "dnssec"],
+    ),
     ("Cluster operations", &["join", "force-leave", "operator", "snapshot"]),
     ("Migration from Consul", &["import", "compare"]),
     ("Help", &["help", "man", "completion", "version"]),
