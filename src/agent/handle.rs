@@ -129,6 +129,7 @@ impl Agent {
         let remote_jobs = RemoteJobRunner::new(
             Arc::clone(&options),
             Arc::clone(&proposer),
+            Arc::clone(&tokens),
             stop.clone(),
             tasks.clone(),
         );

@@ -183,7 +183,7 @@ impl CatalogAccess {
             RpcMethod::SubscribePrimary,
         );
         let shared_peers = Arc::clone(&peers);
-        let servers = RemoteProposer::new(
+        let mut servers = RemoteProposer::new(
             cache.clone(),
             identity.node.clone(),
             move || shared_peers.load().to_vec(),
@@ -191,11 +191,11 @@ impl CatalogAccess {
         );
         let fallback_tokens =
             (!config.acl.enabled).then(|| Arc::new(FallbackTokens::new(tokens.clone())));
-        let (writer, fallback) = (tokens.clone(), fallback_tokens.clone());
-        let servers = servers.with_principal_mapper(move |principal| match &fallback {
-            Some(fallback) => fallback.list_writers(principal),
-            None => vec![writer.principal_with_agent_token(principal)],
-        });
+        if config.acl.enabled {
+            let tokens = tokens.clone();
+            servers =
+                servers.with_principal_mapper(move |it| tokens.principal_with_agent_token(it));
+        }
         let reader = cache.reader();
         let sources = TokenSources {
             reader: &reader,

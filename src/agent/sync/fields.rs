@@ -10,6 +10,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
+use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::fields::{FieldFallback, VersionedField, VersionedRow};
 use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::{ProposeError, Proposer};
@@ -40,17 +41,20 @@ impl FieldMask {
         Self { proposer, reader, clock, state: Mutex::default() }
     }
 
-    /// Proposes a command without the fields that the cluster's level lacks.
+    /// Proposes a command without the fields that the cluster's level lacks, with the first of
+    /// `candidates` that is not denied.
     pub(super) async fn propose(
         &self,
+        tokens: &dyn TokenResolver,
         author: Author,
-        principal: &Principal,
+        candidates: &[Principal],
         command: Command,
     ) -> Result<Reply, ProposeError> {
         let (proposer, reader) = (&*self.proposer, &self.reader);
+        let propose = |it| proposer.propose_until_allowed(tokens, author.clone(), candidates, it);
         let mut registration = match command {
             Command::Register(it) if it.versioned_fields().next().is_some() => it,
-            other => return proposer.propose_from(author, principal, other).await,
+            other => return propose(other).await,
         };
         let level = proposer.command_level();
         // A stored priority must not be erased, so let the servers refuse such a write.
@@ -63,8 +67,7 @@ impl FieldMask {
         let omitted: Vec<_> =
             registration.versioned_fields().filter(|it| is_omitted(*it)).collect();
         registration.clear_fields(is_omitted);
-        let register =
-            |it| proposer.propose_from(author.clone(), principal, Command::Register(Box::new(it)));
+        let register = |it| propose(Command::Register(Box::new(it)));
         let result = legacy::propose(register, &registration, keeps_priority).await;
         if matches!(result, Ok(Reply::Done(_))) {
             let mut state = lock(&self.state);

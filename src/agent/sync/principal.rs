@@ -1,4 +1,6 @@
-//! Selects the token for each command of a sync.
+//! Lists the tokens with which a command of a sync is proposed, until one is not denied.
+//!
+//! An agent with ACLs begins with the token that it has evaluated:
 //!
 //! | command | token |
 //! |---|---|
@@ -11,10 +13,11 @@
 //! | the node | the agent's rights |
 //!
 //! The agent's rights are safe for these commands, because the agent task has already authorized
-//! every local change that an API caller requested. An agent without ACLs has not, so it does not
-//! use its rights to register a definition from the API.
+//! every local change that an API caller requested.
 //!
-//! A denied command is repeated only with the tokens that the agent has not evaluated.
+//! A client agent without ACLs has not, and can evaluate no token. It lists the definition's tokens,
+//! and then its own rights, unless the command registers a definition from the API.
+//! [`TokenResolver::list_writers`] appends its `default` token and an anonymous attempt.
 
 use std::sync::Arc;
 
@@ -29,11 +32,13 @@ use lictor_state::catalog::command::{
 };
 use lictor_state::catalog::{Command, View};
 
+use crate::sync::removed::RemovedTokens;
 use crate::{DefinitionSource, LocalCheck, LocalService, LocalView};
 
 /// The state from which the tokens of a sync are selected.
 pub(super) struct PrincipalSelector<'a> {
     pub(super) tokens: &'a dyn TokenResolver,
+    pub(super) removed: &'a RemovedTokens,
     pub(super) local: Arc<LocalView>,
     pub(super) view: Arc<View>,
 }
@@ -71,29 +76,27 @@ impl PrincipalSelector<'_> {
         }
     }
 
-    /// Returns the principals with which to propose `command`, until one is not denied.
     pub(super) async fn list_candidates(&self, command: &Command) -> Vec<Principal> {
         let (service, check) = self.find_definitions(command);
-        let secrets = check.map(|it| &it.definition.unverified_token).into_iter();
-        let secrets = secrets.chain(service.map(|it| &it.definition.unverified_token));
-        let unverified =
-            secrets.filter(|it| !it.is_empty()).map(|it| Principal::from_secret(Some(it)));
-        if self.tokens.is_acl_enabled() || self.view.has_entire_catalog() {
-            return [self.select(command).await].into_iter().chain(unverified).collect();
-        }
         let origin = if command.registrations().any(|it| it.service.is_some()) {
             service.map(|it| it.origin)
         } else {
             check.filter(|it| it.definition.probe != Probe::Maintenance).map(|it| it.origin)
         };
-        let last = if origin == Some(DefinitionSource::Http) {
-            Principal::Anonymous
+        let is_from_api = origin == Some(DefinitionSource::Http);
+        let has_acls = self.tokens.is_acl_enabled() || self.view.has_entire_catalog();
+        let verified = if has_acls {
+            [Some(self.select(command).await), None]
         } else {
-            Principal::Agent
+            [self.check_request_token(command), self.definition_token(command).map(|it| it.0)]
         };
-        let own =
-            [self.check_request_token(command), self.definition_token(command).map(|it| it.0)];
-        own.into_iter().flatten().chain(unverified).chain([last]).collect()
+        let unverified = [
+            check.and_then(|it| to_principal(&it.definition.unverified_token)),
+            service.and_then(|it| to_principal(&it.definition.unverified_token)),
+        ];
+        let last =
+            [(!has_acls && !is_from_api).then_some(Principal::Agent), self.removed.find(command)];
+        [verified, unverified, last].into_iter().flatten().flatten().collect()
     }
 
     /// Returns the service that a command concerns, and the first check that it registers.
@@ -165,8 +168,6 @@ impl PrincipalSelector<'_> {
 
     /// Returns the token of the service that a command concerns, or else that of its checks.
     fn definition_token(&self, command: &Command) -> Option<(Principal, TokenUse)> {
-        let to_principal =
-            |secret: &str| (!secret.is_empty()).then(|| Principal::from_secret(Some(secret)));
         let (service, check) = self.find_definitions(command);
         let service_token = service.and_then(|it| to_principal(&it.definition.token));
         let maintenance_token = || {
@@ -216,4 +217,8 @@ impl PrincipalSelector<'_> {
             writer.without_missing_rule_log().authorize(&self.view, command).is_ok()
         })
     }
+}
+
+pub(super) fn to_principal(secret: &str) -> Option<Principal> {
+    (!secret.is_empty()).then(|| Principal::from_secret(Some(secret)))
 }

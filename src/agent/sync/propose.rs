@@ -9,7 +9,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
 use lictor_base::util::lock::lock;
 use lictor_state::catalog::command::{Deregistration, FailoverAction};
-use lictor_state::catalog::{Command, CommandLevel, Reply};
+use lictor_state::catalog::{Command, CommandLevel};
 use lictor_state::cluster::ProposeError;
 
 use crate::LocalView;
@@ -31,7 +31,10 @@ impl CatalogSyncer {
         for id in primaries {
             let request = FailoverAction::AwaitStartup(self.options.node.clone(), id).into();
             let principals = self.principal_selector().list_candidates(&request).await;
-            let result = self.propose_until_allowed(Author::default(), &principals, request).await;
+            let result = self
+                .field_mask
+                .propose(&*self.tokens, Author::default(), &principals, request)
+                .await;
             // A refusal, as for an instance that is not registered yet, must not delay the sync.
             if result.is_err_and(|it| is_transient(&it)) {
                 return SyncOutcome::NoLeader;
@@ -74,13 +77,12 @@ impl CatalogSyncer {
     async fn propose_and_log_errors(&self, command: Command) -> SyncOutcome {
         let subject = describe_command(&command);
         let service = find_service_name(&command, &self.local.load());
-        let mut principals = self.principal_selector().list_candidates(&command).await;
-        principals.extend(self.removed_tokens.find(&command));
-        let hint = acl_denial_hint(principals.first().unwrap_or(&Principal::Agent), &command);
+        let principals = self.principal_selector().list_candidates(&command).await;
+        let hint = acl_denial_hint(principals.first().unwrap_or(&Principal::Anonymous), &command);
         let local = self.local.load_full();
         let planned_from = self.baseline.as_ref().map_or(&*local, |it| &it.local);
         let author = planned_from.find_author(&command, self.clock.now());
-        match self.propose_until_allowed(author, &principals, command).await {
+        match self.field_mask.propose(&*self.tokens, author, &principals, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => SyncOutcome::InSync,
                 // Not expected: only CAS and lock commands return `false`, and sync proposes
@@ -133,26 +135,9 @@ impl CatalogSyncer {
         is_removed
     }
 
-    /// Proposes `command` with each principal in turn, until one is not denied.
-    async fn propose_until_allowed(
-        &self,
-        author: Author,
-        principals: &[Principal],
-        command: Command,
-    ) -> Result<Reply, ProposeError> {
-        let (last, others) = principals.split_last().ok_or(ProposeError::Denied)?;
-        for principal in others {
-            match self.field_mask.propose(author.clone(), principal, command.clone()).await {
-                Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => {}
-                result => return result,
-            }
-        }
-        self.field_mask.propose(author, last, command).await
-    }
-
     fn principal_selector(&self) -> PrincipalSelector<'_> {
         let (local, view) = (self.local.load_full(), self.reader.load_full());
-        PrincipalSelector { tokens: &*self.tokens, local, view }
+        PrincipalSelector { tokens: &*self.tokens, removed: &self.removed_tokens, local, view }
     }
 
     /// Deregisters the local node, with its services and checks, from the catalog.
@@ -163,7 +148,7 @@ impl CatalogSyncer {
         } else {
             Command::Deregister(Deregistration::of_node(node))
         };
-        match self.proposer.propose_from(Author::default(), &Principal::Agent, command).await {
+        match self.proposer.propose_as_agent(&*self.tokens, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => Ok(()),
                 Ok(false) => Err("the catalog rejected the deregistration".to_owned()),

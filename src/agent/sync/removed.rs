@@ -12,6 +12,7 @@ use lictor_state::catalog::command::DeregistrationTarget;
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::LocalView;
+use crate::sync::principal::to_principal;
 
 #[derive(Default)]
 pub(crate) struct RemovedTokens {
@@ -58,5 +59,5 @@ impl RemovedTokens {
 }
 
 fn first_token(secrets: [&str; 2]) -> Option<Principal> {
-    secrets.into_iter().find(|it| !it.is_empty()).map(|it| Principal::from_secret(Some(it)))
+    secrets.into_iter().find_map(to_principal)
 }

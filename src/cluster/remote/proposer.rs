@@ -38,7 +38,7 @@ pub struct RemoteProposer {
     map_principal: Box<PrincipalMapper>,
 }
 
-type PrincipalMapper = dyn Fn(&Principal) -> Vec<Principal> + Send + Sync;
+type PrincipalMapper = dyn Fn(&Principal) -> Principal + Send + Sync;
 
 /// The body of an [`RpcMethod::ClientRequest`] call.
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,17 +85,16 @@ impl RemoteProposer {
         hold_timeout: Duration,
     ) -> Self {
         let node = ExcerptKey::Node(node);
-        let map_principal = Box::new(|principal: &Principal| vec![principal.clone()]);
+        let map_principal = Box::new(Principal::clone);
         Self { cache, node, peers: Box::new(peers), hold_timeout, map_principal }
     }
 
     /// Sets the function that replaces the agent's internal principals, such as `Principal::Agent`,
-    /// with ACL tokens. Servers do not accept internal principals over RPC. If it returns several
-    /// principals, a denied request is repeated with the next one.
+    /// with ACL tokens. Servers do not accept internal principals over RPC.
     #[must_use]
     pub fn with_principal_mapper(
         self,
-        map_principal: impl Fn(&Principal) -> Vec<Principal> + Send + Sync + 'static,
+        map_principal: impl Fn(&Principal) -> Principal + Send + Sync + 'static,
     ) -> Self {
         Self { map_principal: Box::new(map_principal), ..self }
     }
@@ -107,10 +106,10 @@ impl RemoteProposer {
         principal: &Principal,
         kind: ClientRequestKind,
     ) -> Result<ClientResponse, ProposeError> {
-        let caller = author.caller.map(|it| (self.map_principal)(&(&it).into()));
-        author.caller = caller.and_then(|it| it.first().map(RemotePrincipal::from));
+        let to_remote = |it: &Principal| RemotePrincipal::from(&(self.map_principal)(it));
+        author.caller = author.caller.map(|it| to_remote(&(&it).into()));
         let is_idempotent = matches!(kind, ClientRequestKind::Renew(_));
-        let mut request = ClientRequest { principal: (&Principal::Anonymous).into(), kind, author };
+        let body = encode_message(&ClientRequest { principal: to_remote(principal), kind, author });
         let deadline = Instant::now() + self.hold_timeout;
         let backoff = |error| async move {
             if deadline <= Instant::now() {
@@ -119,17 +118,8 @@ impl RemoteProposer {
             sleep(RETRY_DELAY).await;
             Ok(())
         };
-        let mut result = Err(ProposeError::Denied);
-        for principal in (self.map_principal)(principal) {
-            request.principal = RemotePrincipal::from(&principal);
-            let body = encode_message(&request);
-            let attempt = || self.send_to_current_server(&body, is_idempotent, deadline);
-            result = retry_write_while_safe(attempt, backoff).await;
-            if !matches!(result, Err(ProposeError::Denied)) {
-                break;
-            }
-        }
-        let response = result?;
+        let attempt = || self.send_to_current_server(&body, is_idempotent, deadline);
+        let response = retry_write_while_safe(attempt, backoff).await?;
         if !self.cache.is_switching_cluster()
             && let Err(error) =
                 self.cache.fetch_at_least_revision(&self.node, response.revision).await

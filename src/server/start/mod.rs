@@ -290,6 +290,7 @@ fn spawn_catalog_tasks(
             members: members.clone(),
             reader: reader.clone(),
             proposer: Arc::clone(&proposer),
+            tokens: Arc::clone(&catalog.resolver),
             view_has_coordinates: backend.raft().is_some(),
         };
         tasks.spawn("coordinates", || reporter.run());

@@ -28,15 +28,6 @@ impl FallbackTokens {
             self.may_servers_deny.store(may_deny, Ordering::Relaxed);
         }
     }
-
-    /// Returns the identities under which a write is sent, until the servers accept one.
-    pub(crate) fn list_writers(&self, principal: &Principal) -> Vec<Principal> {
-        let secrets = [principal, &Principal::Anonymous].map(|it| self.fallback_secret(it));
-        let mut writers: Vec<_> = secrets.into_iter().flatten().map(Principal::Token).collect();
-        writers.dedup();
-        writers.push(Principal::Anonymous);
-        writers
-    }
 }
 
 impl TokenResolver for FallbackTokens {
@@ -50,6 +41,18 @@ impl TokenResolver for FallbackTokens {
 
     fn watch_agent_tokens(&self) -> Option<TokenChangeFuture> {
         Some(Box::pin(self.tokens.watch()))
+    }
+
+    fn list_writers(&self, candidates: &[Principal]) -> Vec<Principal> {
+        let mut writers = Vec::new();
+        let all = candidates.iter().chain([&Principal::Anonymous]);
+        for writer in all.filter_map(|it| self.fallback_secret(it)).map(Principal::Token) {
+            if !writers.contains(&writer) {
+                writers.push(writer);
+            }
+        }
+        writers.push(Principal::Anonymous);
+        writers
     }
 
     fn fallback_secret(&self, principal: &Principal) -> Option<TokenSecret> {

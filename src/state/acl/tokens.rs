@@ -68,6 +68,12 @@ pub trait TokenResolver: Send + Sync + 'static {
         None
     }
 
+    /// Returns the identities under which a write is sent until one is not denied, for `candidates`
+    /// in the order of preference. Only a client agent without ACLs changes the list.
+    fn list_writers(&self, candidates: &[Principal]) -> Vec<Principal> {
+        candidates.to_vec()
+    }
+
     /// Returns the accessor ID of the token that applies to `principal`, if this agent knows it.
     fn token_accessor(&self, _principal: &Principal) -> Option<UuidText> {
         None
