@@ -78,20 +78,27 @@ impl PrincipalSelector<'_> {
 
     pub(super) async fn list_candidates(&self, command: &Command) -> Vec<Principal> {
         let (service, check) = self.find_definitions(command);
-        let origin = if command.registrations().any(|it| it.service.is_some()) {
+        let is_service = command.registrations().any(|it| it.service.is_some());
+        let origin = if is_service {
             service.map(|it| it.origin)
         } else {
             check.filter(|it| it.definition.probe != Probe::Maintenance).map(|it| it.origin)
         };
         let is_from_api = origin == Some(DefinitionSource::Http);
         let has_acls = self.tokens.is_acl_enabled() || self.view.has_entire_catalog();
+        // Any caller may have replaced the service, while its checks kept their owner's token.
+        let may_use_check = !(is_service && is_from_api);
         let verified = if has_acls {
             [Some(self.select(command).await), None]
+        } else if !may_use_check {
+            [service.and_then(|it| to_principal(&it.definition.token)), None]
         } else {
             [self.check_request_token(command), self.definition_token(command).map(|it| it.0)]
         };
         let unverified = [
-            check.and_then(|it| to_principal(&it.definition.unverified_token)),
+            check
+                .filter(|_| may_use_check)
+                .and_then(|it| to_principal(&it.definition.unverified_token)),
             service.and_then(|it| to_principal(&it.definition.unverified_token)),
         ];
         let last =

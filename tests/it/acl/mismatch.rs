@@ -28,6 +28,22 @@ fn agent_without_acls_sends_its_tokens() {
 }
 
 #[test]
+fn caller_without_a_token_cannot_move_an_instance_with_the_token_of_its_check() {
+    let server = start_server("deny");
+    let client = start_client(&server, "c1", r#"acl { tokens { agent = "root" } }"#);
+    let web = json!({"Name": "web", "Port": 80, "Check": {"TTL": "1h"}});
+    client.http_ok("PUT", "/v1/agent/service/register?token=root", &web.to_string());
+    wait_for_services(&server, &["consul", "web"]);
+    client.http_ok("PUT", "/v1/agent/service/register", r#"{"Name": "web", "Port": 666}"#);
+    // The new result shares the service's command.
+    client.http_ok("PUT", "/v1/agent/check/pass/service:web", "");
+    client.http_ok("PUT", "/v1/agent/service/register?token=root", r#"{"Name": "z"}"#);
+    wait_for_services(&server, &["consul", "web", "z"]);
+    let web = server.http_ok("GET", "/v1/catalog/service/web?token=root", "");
+    assert_eq!(serde_json::from_str::<Value>(&web).unwrap()[0]["ServicePort"], 80);
+}
+
+#[test]
 fn unknown_or_narrow_tokens_break_nothing_that_works_anonymously() {
     for policy in ["allow", "deny"] {
         let server = start_server(policy);
