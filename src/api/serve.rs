@@ -439,7 +439,10 @@ fn server_relay_for_request<'a>(
             .is_some_and(|name| require_local_datacenter(&name, &api.options).is_err())
     };
     let needs_server = !route.is_served_by_every_agent() || route.server_alias().is_some();
-    (needs_server || is_remote_dc()).then_some(servers)
+    // The agents that receive an event trust its sender to have authorized it.
+    let is_unauthorized_event =
+        || route.path == "/v1/event/fire/" && api.services.tokens.has_denying_servers();
+    (needs_server || is_unauthorized_event() || is_remote_dc()).then_some(servers)
 }
 
 /// Returns the value of `?dc`, if the route supports it.

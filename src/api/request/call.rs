@@ -176,6 +176,7 @@ fn select_fallback(api: &Api, route: &str, caller: &HttpCaller) -> Option<Princi
     let only = match route.split('/').nth(2) {
         Some("kv") => Some(NamedResource::Key),
         Some("session") => Some(NamedResource::Session),
+        Some("event") => Some(NamedResource::Event),
         _ => None,
     };
     tokens.authorizer(&fallback).ok()?.extends(&anonymous, only).then_some(fallback)

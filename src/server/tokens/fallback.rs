@@ -13,12 +13,14 @@ use crate::tokens::AgentTokenStore;
 
 pub(crate) struct FallbackTokens {
     tokens: AgentTokenStore,
+    /// `true` until a server has been seen.
     may_servers_deny: AtomicBool,
+    has_seen_server: AtomicBool,
 }
 
 impl FallbackTokens {
     pub(crate) fn new(tokens: AgentTokenStore) -> Self {
-        Self { tokens, may_servers_deny: true.into() }
+        Self { tokens, may_servers_deny: true.into(), has_seen_server: false.into() }
     }
 
     pub(crate) fn update_from_members(&self, members: &[Member]) {
@@ -26,6 +28,7 @@ impl FallbackTokens {
             members.iter().filter(|it| it.is_server() && it.status == MemberStatus::Alive);
         if let Some(may_deny) = servers.map(|it| !it.tags.allows_by_default()).max() {
             self.may_servers_deny.store(may_deny, Ordering::Relaxed);
+            self.has_seen_server.store(true, Ordering::Release);
         }
     }
 }
@@ -41,6 +44,11 @@ impl TokenResolver for FallbackTokens {
 
     fn watch_agent_tokens(&self) -> Option<TokenChangeFuture> {
         Some(Box::pin(self.tokens.watch()))
+    }
+
+    fn has_denying_servers(&self) -> bool {
+        self.has_seen_server.load(Ordering::Acquire)
+            && self.may_servers_deny.load(Ordering::Relaxed)
     }
 
     fn list_writers(&self, candidates: &[Principal]) -> Vec<Principal> {

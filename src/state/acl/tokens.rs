@@ -68,6 +68,11 @@ pub trait TokenResolver: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether this is a client agent without ACLs whose servers are known to deny by default.
+    fn has_denying_servers(&self) -> bool {
+        false
+    }
+
     /// Returns the identities under which a write is sent until one is not denied, for `candidates`
     /// in the order of preference. Only a client agent without ACLs changes the list.
     fn list_writers(&self, candidates: &[Principal]) -> Vec<Principal> {

@@ -44,6 +44,23 @@ fn caller_without_a_token_cannot_move_an_instance_with_the_token_of_its_check() 
 }
 
 #[test]
+fn events_need_a_token_once_the_agent_has_seen_a_denying_server() {
+    let alone = TestAgent::dev().args(["-server=false"]).start();
+    alone.http_ok("PUT", "/v1/event/fire/deploy", "");
+    let server = start_server("deny");
+    grant_to_anonymous(&server, r#"node_prefix "" { policy = "read" }"#);
+    let default = create_token(&server, r#"event "default" { policy = "write" }"#);
+    let client =
+        start_client(&server, "c1", &format!(r#"acl {{ tokens {{ default = "{default}" }} }}"#));
+    client.http_ok("GET", "/v1/catalog/nodes", "");
+    let fire = |path| client.http("PUT", &format!("/v1/event/fire/{path}"), b"").0;
+    assert_eq!(["anonymous", "own?token=root", "default"].map(fire), [403, 200, 200]);
+    wait_until("the agent has received both events", || {
+        client.http_ok("GET", "/v1/event/list", "").matches("LTime").count() == 2
+    });
+}
+
+#[test]
 fn unknown_or_narrow_tokens_break_nothing_that_works_anonymously() {
     for policy in ["allow", "deny"] {
         let server = start_server(policy);
