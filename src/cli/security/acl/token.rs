@@ -234,13 +234,30 @@ pub(super) fn run(command: &TokenCommand, output: &mut Output) -> Result<(), Cli
         TokenCommand::Create(flags) => create(flags, output),
         TokenCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
-            delete_acl_object(&client, "Token", &flags.accessor.resolve(&client)?, output)
+            let accessor = flags.accessor.resolve(&client)?;
+            reject_secret(&client, &accessor)?;
+            delete_acl_object(&client, "Token", &accessor, output)
         }
         TokenCommand::List(flags) => {
             flags.fetch_and_print_list(&list_tokens_request(), output, format_listed_token, "\n\n")
         }
         TokenCommand::Read(flags) => read(flags, output),
         TokenCommand::Update(flags) => update(flags, output),
+    }
+}
+
+/// The API reports success for an ID that names no token, because Nomad depends on that.
+fn reject_secret(client: &AgentClient, id: &str) -> Result<(), CliError> {
+    let request = read_token_request("self").with_param("token", Some(id.to_owned()));
+    match client.fetch_json::<Token>(&request) {
+        Ok(Token { accessor, .. }) if !accessor.eq_ignore_ascii_case(id) => {
+            Err(CliError::with_hint(
+                "No token was deleted: this ID is a token's secret, not its accessor ID",
+                format!("run `lictor acl token delete -id {accessor}`"),
+            ))
+        }
+        Ok(_) | Err(CliError::HttpStatus { .. }) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 
