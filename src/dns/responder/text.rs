@@ -257,7 +257,8 @@ pub(super) fn type_mnemonic(record_type: RecordType) -> String {
 }
 
 /// Returns the IANA mnemonic of an rcode.
-pub(super) fn rcode_mnemonic(rcode: u16) -> String {
+#[must_use]
+pub fn rcode_mnemonic(rcode: u16) -> String {
     let mnemonic = match rcode {
         0 => "NOERROR",
         1 => "FORMERR",

@@ -1,5 +1,4 @@
-//! Explains how a DNS query is answered, either on request or in the debug log after a negative
-//! answer.
+//! Explains how a DNS query is answered, either on request or in the debug log.
 
 use std::net::SocketAddr;
 
@@ -9,7 +8,7 @@ use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest, Qu
 use lictor_base::supervise::catch_panic;
 use lictor_dns::responder::query::{EdnsOptions, QueryOptions};
 use lictor_dns::responder::upstream::PendingLookup;
-use lictor_dns::responder::{self, IncomingQuery, QueryContext, QueryDisposition};
+use lictor_dns::responder::{self, AnswerStats, IncomingQuery, QueryContext, QueryDisposition};
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::catalog::view::ExcerptSet;
@@ -102,6 +101,17 @@ fn find_needed_lookups(
     let answer = || responder::respond(&context, incoming, &mut dns.new_worker(), &mut Vec::new());
     let Ok(QueryDisposition::Fetch(lookups)) = catch_panic(answer) else { return Vec::new() };
     lookups
+}
+
+/// Logs an answered query, with Consul's message.
+#[cold]
+pub(in crate::dns) fn log_query(incoming: &IncomingQuery<'_>, stats: &AnswerStats) {
+    let (name, qtype) = responder::explain::describe_question(incoming).unzip();
+    tracing::debug!(
+        name, r#type = qtype, rcode = responder::text::rcode_mnemonic(stats.rcode.into()),
+        client = %incoming.source, client_network = incoming.transport.as_str(),
+        "request served from client"
+    );
 }
 
 /// Logs the reason for a negative answer. To find it, the query is answered again with each stage

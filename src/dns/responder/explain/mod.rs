@@ -137,6 +137,13 @@ impl LookupTrace {
     }
 }
 
+/// Returns the name and the type that a query asks for, or `None` if it is malformed.
+#[must_use]
+pub fn describe_question(incoming: &IncomingQuery<'_>) -> Option<(String, String)> {
+    let section = question::parse_query(incoming, false).ok()?.section;
+    Some((zone::format_name(&section.name.to_name()), text::type_mnemonic(section.qtype)))
+}
+
 fn question_report(envelope: &ResponseEnvelope<'_>) -> QuestionReport {
     let (header, section) = (envelope.header, envelope.question);
     let flags = [(header.recursion_desired, "rd"), (header.checking_disabled, "cd")];

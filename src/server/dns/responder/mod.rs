@@ -31,7 +31,7 @@ use tracing::Level;
 use crate::clock;
 use crate::dns::DnsCatalog;
 use crate::dns::caller::{DnsCaller, ForwardedCaller};
-use crate::dns::explain::log_empty_answer_reason;
+use crate::dns::explain::{log_empty_answer_reason, log_query};
 use crate::dns::fetch::UpstreamFetcher;
 use crate::dns::overlay::{DnsOverlay, OverlayInputs};
 use crate::dns::query_metrics::QueryMetrics;
@@ -228,10 +228,12 @@ impl DnsResponder {
         match catch_panic(|| responder::respond(&context, incoming, worker, out)) {
             Ok(outgoing) => {
                 if let QueryDisposition::Reply(stats) = &outgoing
-                    && is_negative_answer(stats, out)
                     && tracing::enabled!(Level::DEBUG)
                 {
-                    log_empty_answer_reason(&context, incoming);
+                    log_query(incoming, stats);
+                    if is_negative_answer(stats, out) {
+                        log_empty_answer_reason(&context, incoming);
+                    }
                 }
                 outgoing
             }
