@@ -1,8 +1,11 @@
 //! Explains the difference between two versions of an instance.
 
+use std::collections::BTreeSet;
+
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
 use lictor_base::model::health::Eligibility;
+use lictor_base::model::name::Tag;
 use lictor_base::model::report::history::{Attribution, ChangeSource};
 use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, STARTING_OUTPUT};
 use lictor_base::model::report::timeline::{EventKind, ServiceEvent};
@@ -134,7 +137,7 @@ fn describe_transition(old: &Instance, new: &Instance) -> (String, String) {
     (action, describe_in_one_line(new))
 }
 
-/// Lists the changes of address, port and priority, with both values.
+/// Lists the changes of address, port and priority, with both values, and the changes of tags.
 fn list_edits(old: &Instance, new: &Instance) -> Vec<String> {
     fn describe<T: PartialEq + ToString + ?Sized>(field: &str, values: [&T; 2]) -> Option<String> {
         let [old, new] = (values[0] != values[1])
@@ -149,6 +152,26 @@ fn list_edits(old: &Instance, new: &Instance) -> Vec<String> {
         if old.address() == new.address() { tagged("lan_ipv6") } else { None },
         describe("port", [&old.service.port, &new.service.port]),
         describe("priority", [&old.service.priority, &new.service.priority]),
+        describe_missing_tags(new, old, "added"),
+        describe_missing_tags(old, new, "removed"),
     ];
     edits.into_iter().flatten().collect()
+}
+
+/// Lists the tags of `instance` that `other` lacks.
+fn describe_missing_tags(instance: &Instance, other: &Instance, verb: &str) -> Option<String> {
+    let (tags, others) = (&instance.service.tags, &other.service.tags);
+    if tags == others {
+        return None;
+    }
+    let others: BTreeSet<_> = others.iter().map(Tag::folded).collect();
+    let missing = tags.iter().filter(|it| !others.contains(it.folded()));
+    // A tag that configures a proxy may contain a password, which no pattern would recognize.
+    let names: Vec<_> = missing
+        .map(|it| {
+            it.as_str().split_once('=').map_or(it.to_string(), |(name, _)| format!("{name}=…"))
+        })
+        .collect();
+    let noun = if names.len() == 1 { "tag" } else { "tags" };
+    (!names.is_empty()).then(|| format!("{noun} {} {verb}", redacted_first_line(&names.join(" "))))
 }

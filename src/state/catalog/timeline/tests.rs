@@ -43,6 +43,18 @@ fn events_explain_each_change() {
             "a",
             &json!({ "id": "web", "name": "web", "port": 80, "tagged_addresses": { "lan_ipv6": { "address": "fd00::1", "port": 80 } } }),
         ),
+        register(
+            "b",
+            &json!({ "id": "db-2", "name": "db", "priority": 5, "tags": ["replica", "a"] }),
+        ),
+        register(
+            "b",
+            &json!({ "id": "db-2", "name": "db", "priority": 5, "tags": ["a", "replica"] }),
+        ),
+        register(
+            "b",
+            &json!({ "id": "db-2", "name": "db", "priority": 5, "tags": ["a", "primary", "users=u:secret"] }),
+        ),
         check("a", "serfHealth", "critical", "no response"),
         check("a", "serfHealth", "critical", "still no response"),
         check("b", "disk", "warning", "nearly full"),
