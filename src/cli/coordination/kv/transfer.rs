@@ -3,6 +3,7 @@
 //! The format is Consul's: a tab-indented JSON array of objects with `key`, `flags` and a base64
 //! `value`.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::PathBuf;
 
@@ -44,6 +45,12 @@ pub(crate) struct ImportFlags {
     /// Prefix to prepend to every key
     #[arg(long, default_value = "")]
     prefix: String,
+    /// Writes only the keys that do not exist
+    #[arg(long)]
+    missing: bool,
+    /// Lists the keys that would be written, and writes none
+    #[arg(long)]
+    dry_run: bool,
     /// JSON, `@file`, or `-` for stdin
     #[arg(value_name = "DATA")]
     operands: Vec<String>,
@@ -135,21 +142,82 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
         ));
     }
     let client = AgentClient::new(&flags.client, output)?;
-    if import_atomically(&client, &decoded)? {
-        return decoded
+    if !flags.missing && !flags.dry_run {
+        return write_entries(&client, decoded, false, output);
+    }
+    let (existing, total) = (find_existing_keys(&client, &decoded)?, decoded.len());
+    decoded.retain(|(key, ..)| !(flags.missing && existing.contains(key)));
+    if decoded.len() < total {
+        let skipped = total - decoded.len();
+        output.print_diagnostic(&format!("Skipping {skipped} of {total} keys, which exist."));
+    }
+    if !flags.dry_run {
+        return write_entries(&client, decoded, true, output);
+    }
+    decoded.iter().try_for_each(|(key, ..)| {
+        let verb = if existing.contains(key) { "overwrite" } else { "create" };
+        output.print_line(&format!("Would {verb}: {key}"))
+    })
+}
+
+/// A key, its flags and its value.
+type DecodedEntry = (String, u64, Vec<u8>);
+
+/// Returns at least those keys of `entries` that exist.
+fn find_existing_keys(
+    client: &AgentClient,
+    entries: &[DecodedEntry],
+) -> Result<BTreeSet<String>, CliError> {
+    let (context, keys) = ("Error listing the existing keys", || entries.iter().map(|it| &it.0));
+    let Some((first, last)) = keys().min().zip(keys().max()) else { return Ok(BTreeSet::new()) };
+    let shared = first.chars().zip(last.chars()).take_while(|(one, other)| one == other);
+    let prefix: String = shared.map(|(character, _)| character).collect();
+    // The prefixes `.` and `..` cannot be sent.
+    let path = key_url_path(prefix.trim_end_matches('.'))?;
+    match client.fetch_if_exists(&ApiRequest::get(context, path).with_param("keys", None)) {
+        Ok(body) => body.map_or_else(|| Ok(BTreeSet::new()), |it| decode_json(context, &it)),
+        // With `acl.enable_key_list_policy`, a token may write keys that it may not list.
+        Err(CliError::HttpStatus { code: 403, .. }) => {
+            let mut existing = BTreeSet::new();
+            for key in keys() {
+                let found =
+                    client.fetch_if_exists(&ApiRequest::get(context, key_url_path(key)?))?;
+                existing.extend(found.map(|_| key.clone()));
+            }
+            Ok(existing)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// With `only_missing`, a key that another client has just created is not overwritten.
+fn write_entries(
+    client: &AgentClient,
+    entries: Vec<DecodedEntry>,
+    only_missing: bool,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    if import_atomically(client, &entries, only_missing)? {
+        return entries
             .iter()
             .try_for_each(|(key, ..)| output.print_line(&format!("Imported: {key}")));
     }
-    for (key, entry_flags, value) in decoded {
+    for (key, entry_flags, value) in entries {
         let context = write_error_context(&key);
         let mut request = ApiRequest::put(&context, key_url_path(&key)?, value);
         if entry_flags != 0 {
             request = request.with_param("flags", Some(entry_flags.to_string()));
         }
-        if !decode_json::<bool>(&context, &client.fetch(&request)?)? {
-            return Err(CliError::Message(format!("{context}: it was refused")));
+        if only_missing {
+            request = request.with_param("cas", Some("0".to_owned()));
         }
-        output.print_line(&format!("Imported: {key}"))?;
+        match decode_json(&context, &client.fetch(&request)?)? {
+            true => output.print_line(&format!("Imported: {key}"))?,
+            false if only_missing => {
+                output.print_diagnostic(&format!("Skipping {key:?}, which exists."))
+            }
+            false => return Err(CliError::Message(format!("{context}: it was refused"))),
+        }
     }
     Ok(())
 }
@@ -158,7 +226,8 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
 /// or the agent accepts no transactions.
 fn import_atomically(
     client: &AgentClient,
-    entries: &[(String, u64, Vec<u8>)],
+    entries: &[DecodedEntry],
+    only_missing: bool,
 ) -> Result<bool, CliError> {
     // `/v1/kv` rewrites or refuses these keys, but a transaction would store them.
     let is_unusual = |key: &str| {
@@ -170,8 +239,10 @@ fn import_atomically(
     {
         return Ok(false);
     }
+    // Without an index, `cas` requires that the key does not exist.
+    let verb = if only_missing { "cas" } else { "set" };
     let operations = entries.iter().map(|(key, flags, value)| {
-        json!({"KV": {"Verb": "set", "Key": key, "Flags": flags, "Value": STANDARD.encode(value)}})
+        json!({"KV": {"Verb": verb, "Key": key, "Flags": flags, "Value": STANDARD.encode(value)}})
     });
     let (body, context) = (operations.collect::<Value>().to_string(), write_error_context(first));
     if KV_VALUE_BYTES_MAX < body.len() {
