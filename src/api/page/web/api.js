@@ -104,8 +104,8 @@ export function serially(load) {
 async function inspectHeaders(headers) {
   // The header is sent only to callers with a token.
   const isFiltered = token() ? headers.has('X-Consul-Results-Filtered-By-ACLs') : agent.acl;
-  const hint = token() ? 'Some results are hidden by ACLs. ' : 'Without a token, some results may be hidden. ';
-  notice('filtered', isFiltered && [hint, login()]);
+  const hint = token() ? 'Some results are hidden by ACLs.' : ['Without a token, some results may be hidden. ', login()];
+  notice('filtered', isFiltered && hint);
   // Not every endpoint reports the leader. This one does for any token, and its body is an empty list.
   if (!headers.has('X-Consul-KnownLeader')) ({ headers } = await send('health/node/-'));
   if (!headers.has('X-Consul-KnownLeader')) throw new Error('a proxy responded instead');
@@ -123,12 +123,18 @@ async function inspectHeaders(headers) {
 export async function describeError(error) {
   if (!(error instanceof ApiError)) return `The agent is not responding (${error.message}).`;
   const [, resource, access, segment = ''] = error.message.match(/lacks permission '(\w+):(\w+)'(?: on "(.*)")?/) ?? [];
-  const rule = resource && (await fetchJson('acl/explain', { resource, access, segment }).catch(() => null));
+  if (!resource) {
+    const needsLogin = /ACL not found/.test(error.message) || (!token() && /Permission denied/.test(error.message));
+    return [error.message, '. ', needsLogin && login()];
+  }
+  const rule = await fetchJson('acl/explain', { resource, access, segment }).catch(() => null);
   return [
-    error.message,
+    token() ? 'Your token lacks ' : 'Without a token, you lack ',
+    h('code', {}, `${resource}:${access}`),
+    segment && [' on ', h('code', {}, segment)],
     rule && [': ', prose(rule.Reason)],
     '. ',
-    /Permission denied|ACL not found/.test(error.message) && login(),
+    !token() && login(),
   ];
 }
 
