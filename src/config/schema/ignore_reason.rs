@@ -77,7 +77,7 @@ fn quote_keys<'a>(keys: impl Iterator<Item = &'a String>) -> String {
 
 pub(crate) const AUDIT: IgnoreReason = IgnoreReason::new(
     Impact::Security,
-    "lictor keeps its own audit log, which `lictor audit` shows",
+    "its sinks receive nothing; see `lictor help audit` for lictor's own audit log",
 );
 
 pub(crate) const AUTO_CONFIG: IgnoreReason = IgnoreReason::new(

@@ -31,7 +31,7 @@ const GROUPS: &[(&str, &[Page])] = &[
     ),
     (
         "Operations",
-        pages!["sizing" "clusters" "operations" "upgrades" "security" "acls" "encryption" "enrolment" "metrics" "log" "systemd" "troubleshooting"],
+        pages!["sizing" "clusters" "operations" "upgrades" "security" "acls" "audit" "encryption" "enrolment" "metrics" "log" "systemd" "troubleshooting"],
     ),
     (
         "Reference",
