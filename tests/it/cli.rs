@@ -50,7 +50,7 @@ mod with_tokens {
     }
 
     each_file! { "tests/cli/acl", "txt", check_transcript,
-        acl keys login shared_maintenance templates token_update
+        acl audit keys login shared_maintenance templates token_update
     }
 }
 

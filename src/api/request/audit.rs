@@ -95,7 +95,7 @@ impl AuditedRequest {
             AuditKind::Key => decode_percent_lossy(suffix),
             AuditKind::Server | AuditKind::Acl if self.result == Some(AuditResult::Ok) => {
                 let server = params.non_empty_value("id").or(params.non_empty_value("address"));
-                let server = server.filter(|_| self.route.starts_with("/v1/operator/raft/"));
+                let server = server.filter(|_| self.route.contains("/raft/"));
                 server.map_or_else(|| decode_percent_lossy(suffix), Into::into)
             }
             _ => "".into(),

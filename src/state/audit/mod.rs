@@ -131,10 +131,7 @@ impl Auditor {
             source: author.source,
             caller: author.caller.as_ref().and_then(|it| self.identify(&it.into())),
         });
-        let caller = match &requester.credential {
-            Credential::Other(name) => Some(name_caller(name)),
-            Credential::CallerToken | Credential::AgentToken => self.identify(principal),
-        };
+        let caller = self.identify_caller(&requester, principal);
         let (auditor, result) = (self, AuditResult::Unknown);
         Some(Box::new(PendingAudit {
             auditor,
@@ -155,10 +152,7 @@ impl Auditor {
         change: AuditedChange,
         result: AuditResult,
     ) {
-        let caller = match &requester.credential {
-            Credential::Other(name) => Some(name_caller(name)),
-            Credential::CallerToken | Credential::AgentToken => None,
-        };
+        let caller = self.identify_caller(&requester, principal);
         let changes = vec![DescribedChange::new(AuditCategory::Cluster, change)];
         let (auditor, stated_author) = (self, None);
         drop(PendingAudit {
@@ -179,6 +173,13 @@ impl Auditor {
     #[must_use]
     pub fn take_records(&self, category: AuditCategory) -> QueuedRecords {
         self.queue(category).map(|it| std::mem::take(&mut *lock(&it.queued))).unwrap_or_default()
+    }
+
+    fn identify_caller(&self, requester: &Requester, principal: &Principal) -> Option<AuditCaller> {
+        match &requester.credential {
+            Credential::Other(name) => Some(name_caller(name)),
+            Credential::CallerToken | Credential::AgentToken => self.identify(principal),
+        }
     }
 
     /// Returns `None` if no token has the principal's secret.

@@ -41,6 +41,11 @@ class Unknown(PageTest):
         self.open("dc1/nodes", "no visible instances")
         self.open("dc1/services/web", "No visible instances are in DNS")
 
+    def test_logged_in_user_is_told_what_the_token_lacks(self):
+        self.log_in(self.example(ACL), 'service "web" { policy = "read" }')
+        self.open("dc1/acls/tokens", "Your token lacks acl:read")
+        self.assertNotRegex(self.browser.text(), "Log in|Permission denied")
+
     def test_nodes_are_hidden(self):
         self.log_in(self.example(ACL), 'service "web" { policy = "read" }')
         self.open("dc1/services/web", "No events are visible to you", "Consumers")

@@ -131,7 +131,7 @@ export async function describeError(error) {
   return [
     token() ? 'Your token lacks ' : 'Without a token, you lack ',
     h('code', {}, `${resource}:${access}`),
-    segment && [' on ', h('code', {}, segment)],
+    segment !== '' && [' on ', h('code', {}, segment)],
     rule && [': ', prose(rule.Reason)],
     '. ',
     !token() && login(),

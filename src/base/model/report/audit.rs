@@ -386,7 +386,8 @@ impl fmt::Display for AuditGap {
         let (server, until) = (&self.server, self.until.0);
         let period = format!("from {} to {until}", self.from.unwrap_or_default().0);
         let (count, category) = (self.count.unwrap_or(0), self.category.as_deref().unwrap_or(""));
-        let lost = format!("{count} records of the category `{category}`, {period}");
+        let noun = if count == 1 { "record" } else { "records" };
+        let lost = format!("{count} {noun} of the category `{category}`, {period}");
         out.write_str(&match self.cause {
             GapCause::Unanswered => format!(
                 "The records of {server} are missing: it did not answer, or it is older than 0.19.0."

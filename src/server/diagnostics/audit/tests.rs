@@ -95,7 +95,13 @@ fn every_missing_period_is_named() {
     fs::write(&path, fs::read_to_string(&path).unwrap().replace("\"a\"", "'a'")).unwrap();
     let report = read(&mut store, 102);
     assert!(report.records.iter().map(|it| &it.change.target).eq(["b", "c"]));
-    expect![[r""]]
+    expect![[r#"
+        The audit log of s1 begins at 2024-10-04T00:00:00Z.
+        s1 was stopped, or ran without the audit log, from 2024-10-04T00:00:10Z to 2024-10-04T00:00:20Z.
+        s1 crashed, and may lack records from 2024-10-04T00:01:20Z to 2024-10-04T00:01:40Z.
+        s1 cannot read 1 record of the category `keys`, from 2024-10-04T00:00:01Z to 2024-10-04T00:01:41Z.
+        The records of s3 are missing: it left the cluster before 2024-10-04T00:00:21Z.
+    "#]]
         .assert_eq(&report.gaps.iter().map(|it| format!("{it}\n")).collect::<Vec<_>>().concat());
 }
 

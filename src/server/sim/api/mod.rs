@@ -6,6 +6,9 @@
 //! - [`owners`]: a token changes only what it owns, and nothing after its deletion.
 //! - [`failback`]: a primary that a standby has replaced does not return.
 //! - [`watches`]: a blocking query misses no change, and its index never falls.
+//! - [`audit`]: the audit log has each write once.
+
+mod audit;
 
 mod services;
 
@@ -31,6 +34,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use self::audit::AuditHistory;
 use self::failback::FailoverHistory;
 use self::locks::LockHistory;
 use self::owners::OwnerHistory;
@@ -62,6 +66,7 @@ struct Shared {
     owners: Mutex<OwnerHistory>,
     failovers: Mutex<FailoverHistory>,
     watches: Mutex<WatchHistory>,
+    audit: Mutex<AuditHistory>,
     report: Mutex<ApiReport>,
 }
 
@@ -90,6 +95,7 @@ impl ApiWorkload {
             owners: Mutex::default(),
             failovers: Mutex::default(),
             watches: Mutex::default(),
+            audit: Mutex::default(),
             report: Mutex::default(),
         });
         let mut tasks = JoinSet::new();
@@ -137,6 +143,7 @@ impl ApiWorkload {
         let mut violations = services::find_unacknowledged_changes(shared);
         violations.extend(lock(&shared.watches).find_outdated_watchers(shared, catalog));
         violations.extend(locks::find_abandoned_lock(catalog));
+        violations.extend(audit::find_violation(shared, watches::KEY).await);
         if !has_restore {
             violations.extend(lock(&shared.locks).find_overlap());
             violations.extend(lock(&shared.owners).find_violations(catalog));

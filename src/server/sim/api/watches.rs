@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::sim::api::services::SERVICES;
-use crate::sim::api::{Shared, sleep_randomly};
+use crate::sim::api::{Shared, audit, sleep_randomly};
 use crate::sim::hosts::HostId;
 use crate::sim::process::HttpResponse;
 
@@ -124,6 +124,7 @@ pub(super) async fn run_watcher(
 
 /// Writes new values to the key through random agents, until the faults end.
 pub(super) async fn run_writer(shared: Arc<Shared>, mut rng: Rng) {
+    audit::record_initial_gaps(&shared).await;
     for value in 1.. {
         sleep_randomly(&mut rng, WRITE_PAUSE_MS_MAX).await;
         if shared.quiet.is_cancelled() {
@@ -131,8 +132,10 @@ pub(super) async fn run_writer(shared: Arc<Shared>, mut rng: Rng) {
         }
         let Some(agent) = shared.hosts.random_agent(&mut rng) else { continue };
         let (started, path, value) = (Instant::now(), format!("/v1/kv/{KEY}"), json!(value));
+        lock(&shared.audit).sent += 1;
         // Do not wait for an agent without a leader, so that the others keep seeing changes.
         if let Ok(Some(_)) = timeout(REQUEST_TIMEOUT, agent.put(&path, &value)).await {
+            lock(&shared.audit).acknowledged += 1;
             lock(&shared.watches).writes.push((started, Instant::now()));
         }
     }
@@ -178,7 +181,7 @@ fn silence_max(host: HostId) -> Duration {
 /// The consistency modes. The last one does not apply to keys.
 const MODES: [&str; 4] = ["", "consistent", "stale", "cached"];
 
-const KEY: &str = "watched";
+pub(super) const KEY: &str = "watched";
 
 /// The pause before each query.
 const QUERY_INTERVAL: Duration = Duration::from_millis(200);

@@ -7,6 +7,8 @@ mod each_file;
 
 mod cluster;
 
+mod audit;
+
 mod identity;
 
 mod hung_disk;

@@ -173,5 +173,6 @@ fn describe_missing_tags(instance: &Instance, other: &Instance, verb: &str) -> O
         })
         .collect();
     let noun = if names.len() == 1 { "tag" } else { "tags" };
-    (!names.is_empty()).then(|| format!("{noun} {} {verb}", redacted_first_line(&names.join(" "))))
+    (!names.is_empty())
+        .then(|| format!("{noun} {} {verb}", redacted_first_line(&names.join(" and "))))
 }

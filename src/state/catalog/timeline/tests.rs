@@ -75,6 +75,8 @@ fn events_explain_each_change() {
         web on a changed, 0 of 1, registered by its agent: its address is neither an IP address nor a host name
         web on a entered DNS, 1 of 1, address from http://<hidden>@web to 192.0.2.1, port from 0 to 80 by its agent
         web on a changed, 1 of 1, lan_ipv6 from none to fd00::1 by its agent
+        db-2 on b changed, 2 of 2, tags replica and a added by its agent
+        db-2 on b changed, 2 of 2, tags primary and users=… added, tag replica removed by its agent
         db-1 on a left DNS, 1 of 2, its node failed: no response
         db failed over, 1 of 2, priority 5 took over from priority 1
         web on a left DNS, 0 of 1, its node failed: no response

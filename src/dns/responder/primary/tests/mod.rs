@@ -190,7 +190,7 @@ fn served_zone_matches_catalog_after_any_signed_update() {
     let sets = primary.served.zones().iter().flat_map(|zone| zone.rrsets());
     let mut served: Vec<_> = sets
         .flat_map(|(name, set)| {
-            vec![(crate::zone::folded_name(&name), u16::from(set.record_type())); set.data().len()]
+            vec![(folded_name(&name), u16::from(set.record_type())); set.data().len()]
         })
         .collect();
     served.sort();
