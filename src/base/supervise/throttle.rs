@@ -30,4 +30,9 @@ impl Throttle {
     pub fn reserve(&self, count: u32, wait_max: Duration) -> Duration {
         lock(&self.bucket).reserve(count, wait_max, self.started.elapsed())
     }
+
+    /// See [`TokenBucket::charge`].
+    pub fn charge(&self, count: u32) -> bool {
+        lock(&self.bucket).charge(count, self.started.elapsed())
+    }
 }

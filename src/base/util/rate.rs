@@ -31,6 +31,15 @@ impl TokenBucket {
         has_token
     }
 
+    /// Takes `count` tokens for an event that happens anyway, and returns whether they were
+    /// available. The bucket goes into debt by at most its size, so it stays empty for as long as
+    /// the events exceed its rate.
+    pub fn charge(&mut self, count: u32, now: Duration) -> bool {
+        let full_at = self.full_at.max(now).saturating_add(self.interval.saturating_mul(count));
+        self.full_at = full_at.min(now.saturating_add(self.window.saturating_mul(2)));
+        full_at <= now.saturating_add(self.window)
+    }
+
     /// Takes `count` tokens in advance, and returns the time until they exist. If that would exceed
     /// `wait_max`, the excess is free.
     pub fn reserve(&mut self, count: u32, wait_max: Duration, now: Duration) -> Duration {
@@ -51,5 +60,13 @@ mod tests {
             (TokenBucket::new(Duration::from_secs(1), 4), Duration::from_secs(5));
         let reserve = |second| bucket.reserve(2, limit, Duration::from_secs(second)).as_secs();
         assert_eq!([0, 0, 0, 0, 0, 0, 4, 20].map(reserve), [0, 0, 2, 4, 5, 5, 3, 0]);
+    }
+
+    #[test]
+    fn charged_bucket_stays_empty_until_the_overload_ends() {
+        let mut bucket = TokenBucket::new(Duration::from_secs(1), 4);
+        let allowed = (0..100).filter(|second| bucket.charge(2, Duration::from_secs(*second)));
+        assert_eq!(allowed.collect::<Vec<_>>(), [0, 1, 2]);
+        assert!(bucket.charge(1, Duration::from_secs(104)));
     }
 }

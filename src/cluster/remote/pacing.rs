@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 pub(super) struct ResponsePacer {
+    unbatched: Throttle,
     turns: Throttle,
     /// Only the first calls in the queue reserve a turn, so that cancelled calls waste few.
     queue: Semaphore,
@@ -24,6 +25,7 @@ pub(super) struct ResponsePacer {
 impl Default for ResponsePacer {
     fn default() -> Self {
         Self {
+            unbatched: Throttle::new(UNBATCHED_RESPONSES),
             turns: Throttle::new(TURNS),
             queue: Semaphore::new(RESERVED_TURNS_MAX as usize),
             downloads: BuildQueue::new(),
@@ -41,6 +43,11 @@ impl ResponsePacer {
         if !wait.is_zero() {
             sleep(wait).await;
         }
+    }
+
+    /// Counts a response, and returns whether the agent may call again without a pause.
+    pub(super) fn record_response(&self, keys: usize) -> bool {
+        self.unbatched.charge(u32::try_from(1 + keys / KEYS_PER_RESPONSE_COST).unwrap_or(u32::MAX))
     }
 
     /// Returns whether prefetching must yield, because updates have recently waited to be built. After
@@ -110,6 +117,12 @@ const BACKLOG_MIN: Duration = Duration::from_millis(100);
 
 /// This bridges the gaps between the batches of a mass change.
 const OVERLOAD_MEMORY: Duration = Duration::from_secs(2);
+
+/// The responses that a server sends before its subscribers pause between calls: 1,000 a second.
+const UNBATCHED_RESPONSES: TokenBucket = TokenBucket::new(Duration::from_millis(1), 2_000);
+
+/// Decoding and watching this many keys counts as one more response.
+const KEYS_PER_RESPONSE_COST: usize = 32;
 
 /// A single change reaches 2,000 subscribers at once. After that, each waits for its turn.
 const TURNS: TokenBucket = TokenBucket::new(Duration::from_micros(500), 2_000);

@@ -104,7 +104,7 @@ pub async fn handle_subscription(
         encode_message(&SubscribeResponse {
             age: Some(age).filter(|age| STALE_AGE_MIN <= *age),
             level,
-            allows_burst: request.known.len() <= BURST_KEYS_MAX,
+            allows_burst: shared.pacer.record_response(request.known.len()),
             has_baseline,
             has_other_digest,
             ..collect_changes(&reader.load(), shared, &request, format)
@@ -242,9 +242,6 @@ fn list_topics(request: &SubscribeRequest) -> Vec<Topic> {
 
 /// The start of a refusal by which client agents recognize an older server's lower limit.
 pub(super) const TOO_MANY_KEYS: &str = "an agent may subscribe to at most";
-
-/// An agent with more keys pauses between its calls, because each takes time in proportion to them.
-const BURST_KEYS_MAX: usize = 1_000;
 
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -585,25 +585,9 @@ async fn changes_are_batched_only_while_the_server_is_busy() {
         started.elapsed()
     };
     assert_eq!(time_changes(100).await, Duration::ZERO);
-    assert!(Duration::from_millis(500) < time_changes(3_600).await);
+    assert!(Duration::from_millis(500) < time_changes(2_600).await);
     sleep(Duration::from_secs(5)).await;
     assert_eq!(time_changes(100).await, Duration::ZERO);
-    agent.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn agent_with_many_keys_pauses_between_calls() {
-    let cluster = FakeCluster::new();
-    let keys = (0..1_000).map(|it| node_key(&format!("n{it}"))).chain([node_key("own")]).collect();
-    let agent = cluster.start_agent_with(RpcMethod::Subscribe, keys, None, Now(0));
-    wait_for_updates().await;
-    let mut waiter = agent.cache.reader().register_waiter(vec![Topic::Checks]);
-    let started = Instant::now();
-    for status in ["passing", "critical", "passing"] {
-        cluster.register("own", "web", status);
-        waiter.changed().await;
-    }
-    assert!((40..60).contains(&started.elapsed().as_millis()));
     agent.stop().await;
 }
 
