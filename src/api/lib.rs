@@ -508,7 +508,7 @@ impl Api {
         credential: Credential,
     ) -> Author {
         let agent = Some(call.origin_agent_node(&self.options).clone());
-        let requester = Some(Requester { agent, address: Some(call.peer), credential });
+        let requester = Some(Requester { agent, address: Some(call.peer), credential }.into());
         Author { requester, ..principal.into() }
     }
 

@@ -289,7 +289,7 @@ pub async fn handle_client_request(
         ClientRequestKind::Write(command) => {
             let agent = find_changed_node(&command).cloned();
             let requester = Requester { agent, address: None, credential: Credential::AgentToken };
-            let author = Author { requester: Some(requester), ..author };
+            let author = Author { requester: Some(requester.into()), ..author };
             proposer.propose_from(author, &principal, *command).await.map(Some)
         }
         ClientRequestKind::Renew(session) => {

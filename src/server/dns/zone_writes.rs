@@ -100,7 +100,7 @@ pub(super) async fn commit_update(
 ) -> Result<UpdateOutcome, PrimaryError> {
     let failed = |cause: &str| PrimaryError::new(ResponseCode::ServFail, cause);
     let proposer = responder.proposer.as_ref().ok_or_else(|| failed("this is a client agent"))?;
-    let author = Author { requester, ..Author::from(&Principal::Agent) };
+    let author = Author { requester: requester.map(Box::new), ..Author::from(&Principal::Agent) };
     let try_propose = || {
         let command = Command::ZoneUpdate(Box::new(update.clone()));
         proposer.propose_from(author.clone(), &Principal::Agent, command)

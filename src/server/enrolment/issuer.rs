@@ -160,7 +160,8 @@ impl CertificateIssuer {
             }
             return Err(refused(error));
         }
-        let author = Author { requester: Some(requester), ..Author::from(&Principal::Agent) };
+        let author =
+            Author { requester: Some(requester.into()), ..Author::from(&Principal::Agent) };
         let (node, is_server) = (enrolment.node.clone(), enrolment.is_server);
         let (key, command) = (enrolment.key, Command::Enrol(Box::new(enrolment)));
         let reply = self.proposer.propose_from(author, &Principal::Agent, command).await;

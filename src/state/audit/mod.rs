@@ -114,7 +114,7 @@ impl Auditor {
         command: &Command,
     ) -> Option<Box<PendingAudit<'a>>> {
         let requester = match (&author.requester, author.source) {
-            (Some(requester), _) => requester.clone(),
+            (Some(requester), _) => Requester::clone(requester),
             (None, ChangeSource::Leader | ChangeSource::Kubernetes) => return None,
             (None, _) => {
                 let agent = Some(self.server.clone());

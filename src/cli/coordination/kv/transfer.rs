@@ -214,7 +214,7 @@ fn write_entries(
         match decode_json(&context, &client.fetch(&request)?)? {
             true => output.print_line(&format!("Imported: {key}"))?,
             false if only_missing => {
-                output.print_diagnostic(&format!("Skipping {key:?}, which exists."))
+                output.print_diagnostic(&format!("Skipping {key:?}, which exists."));
             }
             false => return Err(CliError::Message(format!("{context}: it was refused"))),
         }

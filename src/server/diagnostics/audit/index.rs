@@ -59,7 +59,9 @@ impl AuditIndex {
         }
         if SIMILAR_GAPS_MAX < similar.len() {
             let oldest = similar.remove(0);
-            similar.first_mut().map(|next| extend_gap(next, &oldest));
+            if let Some(next) = similar.first_mut() {
+                extend_gap(next, &oldest);
+            }
         }
         self.gaps.extend(similar);
     }

@@ -102,8 +102,8 @@ impl SegmentedLog {
 
     /// Deletes the oldest segment if the log is too large, or if all its records are before `cutoff`.
     pub(super) fn delete_oldest(&mut self, cutoff: Now) -> Option<SegmentSummary> {
-        let is_too_large = self.bytes_max < self.bytes;
-        let oldest = self.segments.pop_front_if(|it| is_too_large || it.summary.last < cutoff)?;
+        let is_due = self.bytes_max < self.bytes || self.segments.front()?.summary.last < cutoff;
+        let oldest = is_due.then(|| self.segments.pop_front())??;
         self.bytes -= oldest.bytes();
         // After a failure, the next start finds the file and tries again.
         let _ = oldest.path.map(fs_err::remove_file);

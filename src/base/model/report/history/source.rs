@@ -37,7 +37,7 @@ pub struct Author {
     pub caller: Option<RemotePrincipal>,
     /// Set by the server that has received the request, for its audit log.
     #[serde(skip)]
-    pub requester: Option<Requester>,
+    pub requester: Option<Box<Requester>>,
 }
 
 /// The source of a change, as the Raft log and the history store it. It contains no secret.
