@@ -1,6 +1,9 @@
 //! Gives a server access to targets outside the cluster, and lets it ask other servers to try too.
 //!
 //! The leader's own firewall, route or credentials must not remove a healthy service from DNS.
+//!
+//! The leader asks the others only after a failure. Dividing the checks among the servers would give
+//! each a single observer, and need coordination.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -5,6 +5,9 @@
 //! rights over its own node suffice. The copy counts as a failure, so it also causes a failover. A
 //! maintenance check has the same case-folded ID and takes precedence. A primary that fails during
 //! maintenance must be held all the same, so the agent deregisters it instead.
+//!
+//! Letting `node:write` fail the check itself would give that right to API callers, and would need
+//! new servers.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,11 @@
 //! On the Raft leader, [`feed`] turns the responses of [`client`] into events. The pure [`machine`]
 //! keeps their [`objects`] in an [`inventory`], from which [`targets`], [`mapping`] and [`plan`]
 //! derive transaction operations. [`cluster`] proposes those. Followers only test their [`access`].
+//!
+//! Running on the leader needs no lock and no pod. The `kube` crate would add 50 dependencies, and
+//! does not detect a restored etcd. Definitions are written with the cluster's `acl_token`, but
+//! health changes and removals with the leader's own rights, so that they continue if the token is
+//! deleted.
 
 pub(crate) mod access;
 mod client;

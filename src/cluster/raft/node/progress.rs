@@ -3,6 +3,8 @@
 //! It judges the status reports that the servers exchange anyway, and the writes that clients send.
 //! Every server does so, so that an election restarts no timer, but only the leader's findings are
 //! shown. They do not affect autopilot.
+//!
+//! A test write would prove more, but would keep an idle site's disks busy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -8,6 +8,10 @@
 //!
 //! The original interface comes first. A new address on another interface than the current one needs
 //! a callback from another agent.
+//!
+//! The agent withdraws by itself, because a server cannot distinguish a lost address from a blocked
+//! gossip port. This also works with older servers. Among only older agents, an outgoing connection
+//! replaces the callback.
 
 use std::net::IpAddr;
 use std::time::Duration;

@@ -4,6 +4,10 @@
 //! The hold is part of the command after which DNS first returns the standby, so it depends on no
 //! leader. A grace therefore delays the switch, and never the hold. A deregistration counts as a
 //! failure, because a crashed container and an agent that leaves both deregister their instances.
+//!
+//! When a primary's node fails, the leader delays the change of its `serfHealth` check. If only DNS
+//! ignored that check instead, older agents and HTTP clients would switch to the standby before the
+//! hold exists.
 
 mod legacy;
 

@@ -2,6 +2,10 @@
 //!
 //! A primary is starting while all its failed checks have a grace. If it was serving, the standbys
 //! wait for it. If it was drained, they serve until its deadline. Only maintenance extends that.
+//!
+//! A check carries its grace in the write that makes it critical, because a separate request could
+//! arrive before the instance begins to serve. The agent ends the grace after its last run, and the
+//! deadline covers TTL checks and agents that keep restarting.
 
 use std::collections::BTreeMap;
 
