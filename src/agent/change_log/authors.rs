@@ -12,7 +12,7 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
 
 use crate::change_log::DefinitionId;
-use crate::change_log::diff::diff_definitions;
+use crate::change_log::diff::{DefinitionChange, diff_definitions};
 use crate::sync::log::SyncedItem;
 use crate::{DefinitionSource, LocalView};
 
@@ -21,8 +21,12 @@ pub(crate) type RecentAuthors = OrdMap<DefinitionId, (Author, Now)>;
 impl LocalView {
     /// Records `author` for the definitions that differ from those in `before`.
     pub(crate) fn record_author(&mut self, before: &Self, author: &Author, now: Now) {
-        let ids: Vec<_> = diff_definitions(before, self).into_iter().map(|(id, _)| id).collect();
-        self.authors.extend(ids.into_iter().map(|id| (id, (author.clone(), now))));
+        let changes = diff_definitions(before, self).into_iter().map(|(id, change)| {
+            let has_edited_check = matches!(change, DefinitionChange::Check([Some(_), Some(_)]));
+            (id, (Author { has_edited_check, ..author.clone() }, now))
+        });
+        let changes: Vec<_> = changes.collect();
+        self.authors.extend(changes);
     }
 
     pub(crate) fn forget_old_authors(&mut self, now: Now) {

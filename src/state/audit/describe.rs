@@ -99,6 +99,17 @@ pub(super) fn describe_command(catalog: &Catalog, command: &Command) -> Vec<Desc
     }]
 }
 
+/// Describes a command that an agent has sent after an edit of its first check.
+pub(super) fn describe_edited_check(
+    catalog: &Catalog,
+    command: &Command,
+) -> Option<DescribedChange> {
+    let Registration { node, checks, .. } = command.registrations().next()?;
+    let check = checks.first().filter(|it| !is_maintenance_id(it.id.as_str()))?;
+    let service = check.service_id.as_ref().and_then(|id| find_service_name(catalog, node, id));
+    Some(on_node("update check", check.id.as_str(), node, service))
+}
+
 pub(super) fn describe_token(token: &AclToken) -> AuditCaller {
     let secret = token.secret.as_str();
     let name = match if token.name.is_empty() { &token.description } else { &token.name } {
@@ -207,7 +218,7 @@ fn describe_deregistration(
     Deregistration { node, target }: &Deregistration,
 ) -> Vec<DescribedChange> {
     vec![match target {
-        DeregistrationTarget::Node => on_node("deregister node", "", node, None),
+        DeregistrationTarget::Node => return describe_node_removal(catalog, node),
         DeregistrationTarget::Service(id) => {
             on_node("deregister instance", id.as_str(), node, find_service_name(catalog, node, id))
         }
@@ -226,6 +237,15 @@ fn describe_deregistration(
             }
         }
     }]
+}
+
+/// Also lists the node's instances, so that the records of a service include their removal.
+fn describe_node_removal(catalog: &Catalog, node: &NodeName) -> Vec<DescribedChange> {
+    let services = catalog.node(node.folded()).into_iter().flat_map(|it| it.services.values());
+    let removals = services.take(REMOVED_INSTANCES_MAX).map(|service| {
+        on_node("deregister instance", service.id.as_str(), node, Some(&service.name))
+    });
+    removals.chain([on_node("deregister node", "", node, None)]).collect()
 }
 
 fn describe_maintenance(
@@ -258,7 +278,7 @@ fn describe_failover(catalog: &Catalog, action: &FailoverAction) -> Vec<Describe
             let target = MaintenanceTarget::Service(name.clone());
             vec![describe_maintenance(catalog, "confirm the primary of", &target)]
         }
-        FailoverAction::Leave(node) => vec![on_node("deregister node", "", node, None)],
+        FailoverAction::Leave(node) => describe_node_removal(catalog, node),
         FailoverAction::Migrate
         | FailoverAction::Review(_)
         | FailoverAction::AwaitStartup(..)
@@ -409,6 +429,9 @@ fn in_catalog(change: AuditedChange) -> DescribedChange {
 fn unnamed_change(kind: AuditKind, action: &'static str) -> AuditedChange {
     AuditedChange::new(kind, action, "")
 }
+
+/// The node of a Kubernetes cluster may have 100,000 instances.
+const REMOVED_INSTANCES_MAX: usize = 100;
 
 const START: &str = "start maintenance of";
 

@@ -29,7 +29,7 @@ use lictor_base::util::lock::lock;
 use lictor_base::util::rate::TokenBucket;
 use tokio::sync::Notify;
 
-use self::describe::{DescribedChange, describe_command, describe_token};
+use self::describe::{DescribedChange, describe_command, describe_edited_check, describe_token};
 use crate::acl::stored::SecretHash;
 use crate::acl::{Authorizer, TokenResolver};
 use crate::catalog::{Command, Reply};
@@ -121,7 +121,11 @@ impl Auditor {
                 Requester { agent, address: None, credential: Credential::AgentToken }
             }
         };
-        let changes = describe_command(&self.reader.load(), command);
+        let view = self.reader.load();
+        let mut changes = describe_command(&view, command);
+        if changes.is_empty() && author.has_edited_check {
+            changes.extend(describe_edited_check(&view, command));
+        }
         if changes.is_empty() {
             return None;
         }

@@ -21,11 +21,17 @@ async fn each_change_appears_once_with_its_token_and_agent() {
     put_until_accepted(&client, OPERATOR_TOKEN, "/v1/acl/token", token).await;
     let leader = current_leader(&cluster.servers).unwrap();
     let follower = cluster.servers.server(leader % 3 + 1).unwrap().handle;
+    let edited_check =
+        json!({"ID": "service:web1", "Name": "up", "ServiceID": "web1", "TTL": "9h"});
+    let external = json!({"Node": "db1", "Address": "192.0.2.9", "Service": {"Service": "db"}});
     for (agent, request, body) in [
         (&client, "PUT kv/a", json!(1)),
         (&follower, "PUT kv/b", json!(1)),
         (&client, "PUT agent/service/register", instance("web", 1)),
         (&client, "PUT agent/check/fail/service:web1", json!(null)),
+        (&client, "PUT agent/check/register", edited_check),
+        (&follower, "PUT catalog/register", external),
+        (&follower, "PUT catalog/deregister", json!({"Node": "db1"})),
         (&follower, "POST operator/raft/transfer-leader", json!(null)),
         (&client, "PUT agent/service/maintenance/web1?enable=true", json!(null)),
         (&client, "PUT agent/service/maintenance/web1?enable=false", json!(null)),

@@ -35,6 +35,10 @@ pub struct Author {
     /// The API caller. It is identified by its secret, so that an agent can name only a token that
     /// it has seen.
     pub caller: Option<RemotePrincipal>,
+    /// Whether the author has recently edited the command's check. The catalog lacks the definitions
+    /// of an agent's checks, so the command itself looks like a result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_edited_check: bool,
     /// Set by the server that has received the request, for its audit log.
     #[serde(skip)]
     pub requester: Option<Box<Requester>>,
@@ -78,9 +82,11 @@ impl From<&Principal> for Author {
     fn from(principal: &Principal) -> Self {
         match principal {
             Principal::Agent | Principal::Dns => ChangeSource::Leader.into(),
-            Principal::Token(_) | Principal::Anonymous => {
-                Self { source: ChangeSource::Api, caller: Some(principal.into()), requester: None }
-            }
+            Principal::Token(_) | Principal::Anonymous => Self {
+                source: ChangeSource::Api,
+                caller: Some(principal.into()),
+                ..Self::default()
+            },
         }
     }
 }
