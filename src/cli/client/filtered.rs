@@ -18,6 +18,10 @@ impl AgentClient {
         }
     }
 
+    pub(crate) fn is_acl_filtered(&self) -> bool {
+        self.is_filtered.get()
+    }
+
     /// Returns whether it has printed the note.
     pub(crate) fn warn_if_prefix_denied(&self, output: &mut Output) -> bool {
         if self.is_prefix_denied.get() {

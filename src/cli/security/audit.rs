@@ -50,15 +50,18 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
     let client = AgentClient::new(&flags.client, output)?;
     let report = fetch_all_pages(&client, flags)?;
-    client.warn_if_acl_filtered(output);
+    if client.is_acl_filtered() {
+        output.print_diagnostic("note: The token cannot read the targets of some records.");
+    }
     if flags.format == OutputFormat::Json {
         return output.print_json_indented(&report, "    ");
     }
     if report.records.is_empty() {
         output.print_diagnostic("No record matches.");
     } else {
-        let has_dates = report.records.first().is_some_and(|it| !is_today(it.time));
-        let rows = merge_repeats(report.records);
+        let has_dates = report.records.iter().any(|it| !is_today(it.time));
+        let mut rows = merge_repeats(report.records);
+        rows.sort_by_key(AuditRecord::end);
         let rows: Vec<_> = rows.iter().map(|it| render_record(it, has_dates)).collect();
         output.print_text(&render_rows(&rows))?;
     }
@@ -138,11 +141,12 @@ fn render_record(record: &AuditRecord, has_dates: bool) -> Vec<String> {
     let details = [
         Some(record.change.to_string()),
         (record.result != AuditResult::Ok).then(|| record.result.as_str().to_owned()),
-        record.last_time.map(|it| format!("{} times until {}", record.count, format_time(it))),
+        (1 < record.count)
+            .then(|| format!("{} times since {}", record.count, format_time(record.time))),
         describe_statement(record).map(|it| format!("[the agent states: {it}]")),
     ];
     let details: Vec<_> = details.into_iter().flatten().collect();
-    let cells = [format_time(record.time), record.caller.to_string(), origin, details.join("  ")];
+    let cells = [format_time(record.end()), record.caller.to_string(), origin, details.join("  ")];
     cells.iter().map(|it| escape_for_terminal(it.as_bytes(), &[])).collect()
 }
 

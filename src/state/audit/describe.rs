@@ -382,8 +382,12 @@ fn describe_permissions(catalog: &Catalog, command: &Command) -> Option<Describe
         }
         _ => return None,
     };
-    let (name, id) = target.unwrap_or_else(|| ("(none)".to_owned(), None));
-    let change = AuditedChange { id, ..AuditedChange::new(AuditKind::Acl, action, name) };
+    let change = match target {
+        Some((name, id)) => {
+            AuditedChange { id, ..AuditedChange::new(AuditKind::Acl, action, name) }
+        }
+        None => unnamed_change(AuditKind::Acl, "delete an ACL object that does not exist"),
+    };
     Some(DescribedChange { category: AuditCategory::Policies, change, is_id_new })
 }
 

@@ -150,7 +150,7 @@ pub struct AuditQuery {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AuditReport {
-    /// Oldest first.
+    /// Ordered by their last change, so that the last record of a target has its latest writer.
     pub records: Vec<AuditRecord>,
     pub gaps: Vec<AuditGap>,
     /// If older records did not fit into the response, the value of `until` that returns them.
@@ -209,6 +209,7 @@ impl AuditRecord {
     pub fn add_repeat(&mut self, repeat: &Self) {
         self.count = self.count.saturating_add(repeat.count);
         self.last_time = Some(self.end().max(repeat.end()));
+        self.time = self.time.min(repeat.time);
     }
 }
 
@@ -268,7 +269,7 @@ impl AuditReport {
             all.next_until = all.next_until.max(report.next_until);
         }
         all.records.retain(|it| all.next_until < Some(it.time));
-        all.records.sort_by_key(|it| it.time);
+        all.records.sort_by_key(AuditRecord::end);
         all.gaps.sort();
         // Servers and pages differ in the end of a gap that has no start.
         all.gaps.dedup_by(|next, kept| {
@@ -349,7 +350,7 @@ impl fmt::Display for AuditCaller {
         match (self.accessor.as_ref().map(UuidText::as_str), self.name.as_str()) {
             (Some("00000000-0000-0000-0000-000000000002"), _) => out.write_str("anonymous"),
             (Some(accessor), "") => write!(out, "token {accessor:.8}"),
-            (Some(accessor), name) => write!(out, "{name} ({accessor:.8})"),
+            (Some(accessor), name) => write!(out, "{} ({accessor:.8})", quote_if(name, "  ")),
             (None, name) => out.write_str(name),
         }
     }
@@ -360,7 +361,7 @@ impl fmt::Display for AuditedChange {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(&self.action)?;
         if !self.target.is_empty() {
-            write!(out, " {}", self.target)?;
+            write!(out, " {}", quote_if(&self.target, " "))?;
         } else if self.action == Self::DELETE_TREE {
             out.write_str(" \"\"")?;
         }
@@ -368,9 +369,9 @@ impl fmt::Display for AuditedChange {
             write!(out, " ({:.8})", id.as_str())?;
         }
         if let Some(service) = self.service.as_ref().filter(|it| it.as_str() != self.target) {
-            write!(out, " of {service}")?;
+            write!(out, " of {}", quote_if(service.as_str(), " "))?;
         }
-        match &self.node {
+        match self.node.as_ref().map(|it| quote_if(it.as_str(), " ")) {
             Some(node) if self.target.is_empty() && self.service.is_none() => {
                 write!(out, " {node}")
             }
@@ -406,5 +407,15 @@ impl fmt::Display for AuditGap {
             GapCause::Damaged => format!("{server} cannot read {lost}."),
             GapCause::Other => format!("{server} lacks records {period}."),
         })
+    }
+}
+
+/// Quotes text that contains `separator`, so that it cannot imitate another part of a record.
+fn quote_if<'a>(text: &'a str, separator: &str) -> Cow<'a, str> {
+    let is_suspect = |it: char| it == '"' || (it.is_whitespace() && it != ' ');
+    if text.contains(separator) || text.contains(is_suspect) {
+        format!("{text:?}").into()
+    } else {
+        text.into()
     }
 }
