@@ -326,7 +326,7 @@ fn describe_token_change(
 ) -> DescribedChange {
     let category = match (is_management, token.expires) {
         (false, _) => AuditCategory::Tokens,
-        (true, Some(_)) => AuditCategory::ExpiringManagement,
+        (true, Some(_)) => AuditCategory::ShortLivedManagement,
         (true, None) => AuditCategory::Management,
     };
     let AuditCaller { name, accessor } = describe_token(token);

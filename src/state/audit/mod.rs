@@ -43,6 +43,7 @@ pub struct Auditor {
     clock: fn() -> Now,
     queues: [CategoryQueue; AuditCategory::ALL.len()],
     queued: Notify,
+    management_changes: Throttle,
 }
 
 /// The records that share a queue and a part of the disk space.
@@ -54,8 +55,9 @@ pub enum AuditCategory {
     Denials,
     /// Tokens without `acl:write`, and the enrolment of client agents.
     Tokens,
-    ExpiringManagement,
-    /// Tokens with `acl:write` that do not expire.
+    /// Tokens with `acl:write` that expire, or that change too often to be kept for long.
+    ShortLivedManagement,
+    /// Other tokens with `acl:write`.
     Management,
     /// Policies, roles, auth methods and binding rules.
     Policies,
@@ -102,7 +104,8 @@ impl Auditor {
             log_throttle: Throttle::new(TokenBucket::new(LOG_LINE_INTERVAL, LOG_LINES_BURST)),
             unlogged: Mutex::default(),
         });
-        Self { server, reader, tokens, clock, queues, queued: Notify::new() }
+        let management_changes = Throttle::new(MANAGEMENT_CHANGES);
+        Self { server, reader, tokens, clock, queues, queued: Notify::new(), management_changes }
     }
 
     /// Describes a command that is about to be proposed. Returns `None` if it is not recorded.
@@ -204,7 +207,11 @@ impl Auditor {
         }
     }
 
-    fn enqueue(&self, category: AuditCategory, record: AuditRecord) {
+    fn enqueue(&self, mut category: AuditCategory, record: AuditRecord) {
+        // A program such as Vault deletes its tokens itself, so they have no expiry.
+        if category == AuditCategory::Management && !self.management_changes.try_take() {
+            category = AuditCategory::ShortLivedManagement;
+        }
         let Some(queue) = self.queue(category) else { return };
         if category.is_logged() {
             queue.log(&record);
@@ -307,7 +314,7 @@ impl AuditCategory {
         Self::Catalog,
         Self::Denials,
         Self::Tokens,
-        Self::ExpiringManagement,
+        Self::ShortLivedManagement,
         Self::Management,
         Self::Policies,
         Self::Cluster,
@@ -320,7 +327,7 @@ impl AuditCategory {
             Self::Catalog => "catalog",
             Self::Denials => "denials",
             Self::Tokens => "tokens",
-            Self::ExpiringManagement => "expiring-management",
+            Self::ShortLivedManagement => "short-lived-management",
             Self::Management => "management",
             Self::Policies => "policies",
             Self::Cluster => "cluster",
@@ -335,7 +342,7 @@ impl AuditCategory {
             Self::Catalog => 7,
             Self::Tokens => 4,
             Self::Denials | Self::Management | Self::Policies | Self::Cluster => 2,
-            Self::ExpiringManagement => 1,
+            Self::ShortLivedManagement => 1,
         };
         bytes / 32 * parts
     }
@@ -378,6 +385,9 @@ impl Authorizer {
 fn name_caller(name: &str) -> AuditCaller {
     AuditCaller { name: name.to_owned(), accessor: None }
 }
+
+/// At this rate, the default share of their category lasts longer than the default retention.
+const MANAGEMENT_CHANGES: TokenBucket = TokenBucket::new(Duration::from_secs(3_600), 500);
 
 const LOG_LINE_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -96,6 +96,20 @@ async fn missing_servers_and_periods_are_named() {
     causes(&[("n3", GapCause::Removed)]).await;
 }
 
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn flood_of_management_tokens_displaces_no_earlier_one() {
+    let cluster = TestCluster::start(1, Protection::Acl).await;
+    let (server, policies) = (cluster.server(), json!([{"Name": "global-management"}]));
+    for number in 0..6_000 {
+        let token = json!({"Description": format!("{number:0150}"), "Policies": policies});
+        put_until_accepted(&server, OPERATOR_TOKEN, "/v1/acl/token", token).await;
+    }
+    let report = read(&server, "kind=acl").await;
+    assert!(report.records.iter().any(|it| it.change.target == format!("{:0150}", 0)));
+    assert!(report.gaps.iter().any(|it| it.cause == GapCause::Dropped));
+}
+
 async fn read(agent: &AgentHandle, query: &str) -> AuditReport {
     let response = agent.send_as(OPERATOR_TOKEN, &format!("GET /v1/audit?{query}"), b"").await;
     serde_json::from_value(response.unwrap().json()).unwrap()
