@@ -1,9 +1,10 @@
 //! Handles `/v1/audit`, which merges the audit logs of the servers. Consul has no such endpoint.
 
 use axum::response::Response;
+use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::{AuditQuery, AuditTime};
 use lictor_base::model::time::{Now, parse_duration};
-use lictor_state::acl::stored::{ANONYMOUS_ACCESSOR, SecretHash};
+use lictor_state::acl::stored::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET};
 
 use crate::Api;
 use crate::error::ApiError;
@@ -20,6 +21,9 @@ pub(crate) fn routes() -> Routes {
 async fn list_records(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_acl().or_deny("acl:read", "")?;
     call.require_local_datacenter(&api.options)?;
+    if let Some(text) = call.params.non_empty_value("accessor") {
+        reject_secret(&api, text.trim()).await?;
+    }
     let query = parse_query(&api, &call)?;
     // Admit the request before it causes work on every server.
     api.read_pool.run_alone(call.read_caller(), || ()).await?;
@@ -37,7 +41,7 @@ fn parse_query(api: &Api, call: &ApiCall) -> Result<AuditQuery, ApiError> {
     Ok(AuditQuery {
         from: parse_time("since", param("since").unwrap_or("24h"), now)?,
         until: param("until").map(|it| parse_time("until", it, now)).transpose()?,
-        accessor: param("accessor").map(|it| parse_accessor(api, it.trim())).transpose()?,
+        accessor: param("accessor").map(|it| parse_accessor(it.trim())).transpose()?,
         key_prefix: call.params.first_value("key").map(str::to_owned),
         service: param("service").map(parse_service_name).transpose()?,
         kinds: kinds.collect::<Result<_, _>>()?,
@@ -52,16 +56,24 @@ fn parse_time(name: &str, text: &str, now: Now) -> Result<Now, ApiError> {
     })
 }
 
-/// Refuses what can match no record, because an empty result would suggest that a leaked token has
-/// done nothing.
-fn parse_accessor(api: &Api, text: &str) -> Result<String, ApiError> {
+/// An empty result would suggest that a leaked token has done nothing.
+async fn reject_secret(api: &Api, text: &str) -> Result<(), ApiError> {
+    let (tokens, principal) = (&api.services.tokens, Principal::from_secret(Some(text)));
+    if let Some(lookup) = tokens.fetch_token(&principal) {
+        // An unknown token has no accessor ID.
+        let _ = lookup.await;
+    }
+    match tokens.token_accessor(&principal) {
+        Some(id) if !id.eq_str(text) && text != ANONYMOUS_SECRET => Err(ApiError::Invalid(
+            format!("Invalid accessor: this is the secret of the token with the accessor ID {id}"),
+        )),
+        Some(_) | None => Ok(()),
+    }
+}
+
+fn parse_accessor(text: &str) -> Result<String, ApiError> {
     if text.eq_ignore_ascii_case("anonymous") {
         return Ok(ANONYMOUS_ACCESSOR.to_owned());
-    }
-    let token = api.services.reader.load().acl_token_by_secret(SecretHash::from_secret(text));
-    if let Some(accessor) = token.map(|it| it.accessor.clone()).filter(|it| !it.eq_str(text)) {
-        let message = format!("this is the secret of the token with the accessor ID {accessor}");
-        return Err(ApiError::Invalid(format!("Invalid accessor: {message}")));
     }
     if !text.chars().all(|it| it.is_ascii_hexdigit() || it == '-') {
         return Err(ApiError::invalid("Invalid accessor: use an accessor ID, or its beginning"));

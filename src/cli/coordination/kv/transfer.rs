@@ -146,6 +146,7 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
         return write_entries(&client, decoded, false, output);
     }
     let (existing, total) = (find_existing_keys(&client, &decoded)?, decoded.len());
+    client.warn_if_prefix_denied(output);
     decoded.retain(|(key, ..)| !(flags.missing && existing.contains(key)));
     if decoded.len() < total {
         let skipped = total - decoded.len();

@@ -1,5 +1,7 @@
 //! Implements `lictor acl token`.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
 
 use crate::api::Verbatim;
@@ -235,7 +237,10 @@ pub(super) fn run(command: &TokenCommand, output: &mut Output) -> Result<(), Cli
         TokenCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
             let accessor = flags.accessor.resolve(&client)?;
-            reject_secret(&client, &accessor)?;
+            // Unlike an accessor ID, a secret is case-sensitive.
+            for spelling in BTreeSet::from([accessor.clone(), accessor.to_lowercase()]) {
+                reject_secret(&client, &spelling)?;
+            }
             delete_acl_object(&client, "Token", &accessor, output)
         }
         TokenCommand::List(flags) => {
