@@ -58,6 +58,11 @@ async fn each_change_appears_once_with_its_token_and_agent() {
         bot at a1: set key a x1
         bot at FOLLOWER: set key b x1
         bot at a1, for bot: register instance web1 of web on a1 x1
+        bot at a1, for bot: update check service:web1 of web on a1 x1
+        bot at FOLLOWER: register node db1 x1
+        bot at FOLLOWER: register instance db on db1 x1
+        bot at FOLLOWER: deregister instance db on db1 x1
+        bot at FOLLOWER: deregister node db1 x1
         bot at FOLLOWER: transfer leadership x1
         bot at a1, for bot: start maintenance of web1 of web on a1 x1
         bot at a1, for bot: end maintenance of web1 of web on a1 x1
