@@ -82,9 +82,9 @@ class ClusterTest(unittest.TestCase):
         self.wait_for_voters()
         self.wait_for_web(*self.members)
 
-    def enrol_other_servers(self):
+    def enrol_other_servers(self, command=SERVER):
         token = self.admin("invite -server -uses 2")
-        concurrently(lambda host: host.start(f"{SERVER} -join-token {token}"), self.servers[1:])
+        concurrently(lambda host: host.start(f"{command} -join-token {token}"), self.servers[1:])
 
     def enrol_clients(self):
         token = self.admin("invite -uses 2")
@@ -471,8 +471,10 @@ class Certificates(ClusterTest):
         until(lambda: check().returncode == 0, "the end of the warning")
 
     def test_running_client_renews_after_a_missed_rotation_but_not_for_lack_of_a_leader(self):
-        self.init(SERVER.replace(f'"{CERTIFICATE_TTL}s"', '"1h"') + " -init")
-        self.enrol_other_servers()
+        # The server that signs a certificate sets its lifetime, so all servers need the long one.
+        server = SERVER.replace(f'"{CERTIFICATE_TTL}s"', '"1h"')
+        self.init(f"{server} -init")
+        self.enrol_other_servers(server)
         self.enrol_clients()
         self.wait_for_voters()
         client = self.clients[0]
