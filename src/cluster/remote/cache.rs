@@ -257,7 +257,7 @@ impl CatalogCache {
         lock(&self.shared.state).contact.is_connected()
     }
 
-    /// Returns whether the last call to every known server has failed.
+    /// Returns whether a call to every known server has failed since the last response.
     #[must_use]
     pub fn has_lost_all_servers(&self) -> bool {
         self.shared.route.has_lost_all_servers()

@@ -1,11 +1,11 @@
 //! Keeps this agent's certificate and its trust in the cluster CA current.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{io, mem};
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::durable;
@@ -78,8 +78,6 @@ pub(crate) struct CertificateRenewer {
     failure_warning: LogThrottle,
     /// An agent without ACLs may have an outdated token, so it alternates with anonymous requests.
     tries_token: bool,
-    /// Whether a client agent had no reachable server at the previous tick.
-    had_lost_servers: bool,
 }
 
 impl CertificateRenewer {
@@ -105,7 +103,6 @@ impl CertificateRenewer {
             members: members.clone(),
             tls: tls.clone(),
             tries_token: true,
-            had_lost_servers: true,
             failure_warning: LogThrottle::default(),
         })
     }
@@ -153,16 +150,10 @@ impl CertificateRenewer {
     /// Returns whether an outdated certificate could be the reason why this agent has no leader.
     /// A client agent that a server accepts needs other evidence, or thousands would renew during
     /// each outage.
-    fn may_have_missed_rotation(&mut self) -> bool {
+    fn may_have_missed_rotation(&self) -> bool {
         let has_met_other_ca = self.tls.take_unknown_issuer_flag();
         let is_accepted = match &self.catalog.backend {
-            CatalogBackend::Remote(remote) => {
-                // A server that failed long ago counts as lost until it is called again. The loss
-                // must therefore outlast a tick, in which the agent fails over.
-                let has_lost_servers = remote.cache.has_lost_all_servers();
-                let had_lost_servers = mem::replace(&mut self.had_lost_servers, has_lost_servers);
-                !(had_lost_servers && has_lost_servers)
-            }
+            CatalogBackend::Remote(remote) => !remote.cache.has_lost_all_servers(),
             CatalogBackend::Raft(_) => false,
         };
         !self.catalog.proposer.leader_contact().has_leader && (has_met_other_ca || !is_accepted)

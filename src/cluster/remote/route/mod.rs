@@ -33,7 +33,7 @@ struct ServerRouteInner {
 /// The servers in failover order. The first one is the current server.
 struct RouteState {
     servers: Vec<SocketAddr>,
-    /// Servers that were unreachable and have not responded since.
+    /// The servers that were unreachable since any server last responded.
     lost: BTreeMap<SocketAddr, ConnectionFailure>,
     /// When a server was last marked as unreachable.
     last_failure: Instant,
@@ -103,10 +103,10 @@ impl ServerRoute {
         metrics::counter!("consul.client.rpc").increment(1);
         let result = transport.call(server, call).await;
         match &result {
-            Ok(_) | Err(RpcError::Refused(_)) => self.mark_reachable(server),
+            Ok(_) | Err(RpcError::Refused(_)) => self.forget_failures(),
             // The connection stayed up until the timeout, so the server is slow but reachable.
             Err(RpcError::Unanswered { .. }) if timeout <= started.elapsed() => {
-                self.mark_reachable(server);
+                self.forget_failures();
             }
             Err(RpcError::Unsent { .. }) if started.elapsed() < CONNECT_TIMEOUT => {
                 self.mark_unreachable(server, ConnectionFailure::Refused);
@@ -134,10 +134,9 @@ impl ServerRoute {
         self.shared.failures.notified().await;
     }
 
-    fn mark_reachable(&self, server: SocketAddr) {
-        self.update_state(|state| {
-            state.lost.remove(&server);
-        });
+    /// The other servers are not called while one responds, so their failures become outdated.
+    fn forget_failures(&self) {
+        self.update_state(|state| state.lost.clear());
     }
 
     fn mark_unreachable(&self, server: SocketAddr, failure: ConnectionFailure) {

@@ -74,21 +74,16 @@ impl FakeServers {
         *lock(&self.0) = behavior;
     }
 
+    async fn call_current(&self, route: &ServerRoute) -> Result<Bytes, RpcError> {
+        let (server, method) = (route.wait_for_server().await, RpcMethod::Subscribe);
+        route.call_and_track_reachability(self, server, method, Bytes::new(), REQUEST_TIMEOUT).await
+    }
+
     /// Sends a request, and returns whether it succeeded and the elapsed milliseconds.
     async fn timed_request(&self, route: &ServerRoute) -> (bool, u128) {
         let started = Instant::now();
         let result = route.retry_with_backoff((REQUEST_TIMEOUT, true), || async {
-            let (server, limit) = (route.wait_for_server().await, Duration::from_secs(3));
-            let result = route
-                .call_and_track_reachability(
-                    self,
-                    server,
-                    RpcMethod::Subscribe,
-                    Bytes::new(),
-                    limit,
-                )
-                .await;
-            result.map_err(|error| error.to_string())
+            self.call_current(route).await.map_err(|error| error.to_string())
         });
         let is_answered = result.await.is_ok();
         (is_answered, started.elapsed().as_millis())
@@ -146,6 +141,18 @@ async fn request_fails_fast_while_all_servers_time_out() {
     sleep(FAILURE_TTL).await;
     servers.set_behavior(ServerBehavior::RespondAfter(Duration::from_millis(600)));
     assert_eq!(servers.timed_request(&route).await, (true, 600));
+}
+
+#[tokio::test(start_paused = true)]
+async fn rolling_restart_is_not_an_outage() {
+    let (servers, route) = FakeServers::new(ServerBehavior::Refuse);
+    for _ in 0..3 {
+        servers.set_behavior(ServerBehavior::Refuse);
+        servers.call_current(&route).await.unwrap_err();
+        assert!(!route.has_lost_all_servers());
+        servers.set_behavior(ServerBehavior::RespondAfter(Duration::ZERO));
+        servers.call_current(&route).await.unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]
