@@ -68,8 +68,24 @@ pub enum AuditCategory {
 #[derive(Default)]
 pub struct QueuedRecords {
     pub records: Vec<AuditRecord>,
-    /// The number of records that found the queue full, and the times of the first and the last.
-    pub overflow: Option<(u64, Now, Now)>,
+    /// The records that found the queue full.
+    pub overflow: Option<RecordSummary>,
+}
+
+/// The number of changes in some records, and the times of the earliest and the latest.
+#[derive(Clone, Copy, Default)]
+pub struct RecordSummary {
+    pub count: u64,
+    pub first: Now,
+    pub last: Now,
+}
+
+impl RecordSummary {
+    pub fn add(&mut self, record: &AuditRecord) {
+        self.first = if self.count == 0 { record.time.0 } else { self.first.min(record.time.0) };
+        self.last = self.last.max(record.end().0);
+        self.count = self.count.saturating_add(record.count);
+    }
 }
 
 /// The records of a command whose result is not known yet.
@@ -223,9 +239,7 @@ impl Auditor {
         if queued.records.len() < AUDIT_QUEUED_MAX {
             queued.records.push(record);
         } else {
-            let AuditTime(now) = record.time;
-            let (count, first, _) = queued.overflow.unwrap_or((0, now, now));
-            queued.overflow = Some((count + 1, first, now));
+            queued.overflow.get_or_insert_default().add(&record);
         }
     }
 

@@ -11,7 +11,7 @@ use fs_err::OpenOptions;
 use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::report::audit::AuditRecord;
 use lictor_base::model::time::Now;
-use lictor_state::audit::AuditCategory;
+use lictor_state::audit::{AuditCategory, RecordSummary};
 
 pub(super) struct SegmentedLog {
     pub(super) category: AuditCategory,
@@ -28,17 +28,9 @@ pub(super) struct SegmentedLog {
 
 pub(super) struct Segment {
     path: Option<PathBuf>,
-    pub(super) summary: SegmentSummary,
+    pub(super) summary: RecordSummary,
     saved_bytes: u64,
     unsaved: Vec<u8>,
-}
-
-/// The number of changes in a segment, and the times of the earliest and the latest.
-#[derive(Clone, Copy, Default)]
-pub(super) struct SegmentSummary {
-    pub(super) count: u64,
-    pub(super) first: Now,
-    pub(super) last: Now,
 }
 
 impl SegmentedLog {
@@ -61,7 +53,7 @@ impl SegmentedLog {
         files.sort();
         let mut loaded = VecDeque::new();
         for (_, path) in &files {
-            let (lines, mut summary) = (fs_err::read(path)?, SegmentSummary::default());
+            let (lines, mut summary) = (fs_err::read(path)?, RecordSummary::default());
             parse_lines(&lines).for_each(|(record, _)| summary.add(&record));
             // A crash may have torn the last line, which must not damage the next.
             let unsaved = Vec::from_iter(lines.last().filter(|it| **it != b'\n').map(|_| b'\n'));
@@ -83,7 +75,7 @@ impl SegmentedLog {
                 && record.time.0.since(it.summary.first) < span_max
         };
         if !self.segments.back().is_some_and(has_space) {
-            let summary = SegmentSummary::default();
+            let summary = RecordSummary::default();
             self.segments.push_back(Segment {
                 path: None,
                 summary,
@@ -101,7 +93,7 @@ impl SegmentedLog {
     }
 
     /// Deletes the oldest segment if the log is too large, or if all its records are before `cutoff`.
-    pub(super) fn delete_oldest(&mut self, cutoff: Now) -> Option<SegmentSummary> {
+    pub(super) fn delete_oldest(&mut self, cutoff: Now) -> Option<RecordSummary> {
         let is_due = self.bytes_max < self.bytes || self.segments.front()?.summary.last < cutoff;
         let oldest = is_due.then(|| self.segments.pop_front())??;
         self.bytes -= oldest.bytes();
@@ -155,14 +147,6 @@ impl Segment {
 
     fn bytes(&self) -> u64 {
         self.saved_bytes + self.unsaved.len() as u64
-    }
-}
-
-impl SegmentSummary {
-    fn add(&mut self, record: &AuditRecord) {
-        self.first = if self.count == 0 { record.time.0 } else { self.first.min(record.time.0) };
-        self.last = self.last.max(record.end().0);
-        self.count = self.count.saturating_add(record.count);
     }
 }
 

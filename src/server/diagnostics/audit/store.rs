@@ -15,11 +15,11 @@ use lictor_base::model::report::audit::{
     AuditGap, AuditQuery, AuditRecord, AuditReport, AuditTime, GapCause,
 };
 use lictor_base::model::time::Now;
-use lictor_state::audit::{AuditCategory, QueuedRecords};
+use lictor_state::audit::{AuditCategory, QueuedRecords, RecordSummary};
 
 use crate::diagnostics::audit::index::AuditIndex;
 use crate::diagnostics::audit::repeats::RepeatCounter;
-use crate::diagnostics::audit::segments::{SegmentSummary, SegmentedLog};
+use crate::diagnostics::audit::segments::SegmentedLog;
 
 pub(super) struct AuditStore {
     settings: StoreSettings,
@@ -75,8 +75,7 @@ impl AuditStore {
                 latest = latest.max(record.time.0);
                 log.append(&record, span_max);
             }
-            if let Some((count, first, last)) = overflow {
-                let lost = SegmentSummary { count, first, last };
+            if let Some(lost) = overflow {
                 self.index.add_gap(self.settings.describe_loss(GapCause::Dropped, log, lost));
             }
         }
@@ -159,7 +158,7 @@ impl AuditStore {
                 }
             });
             if 0 < count {
-                let lost = SegmentSummary { count, ..segment.summary };
+                let lost = RecordSummary { count, ..segment.summary };
                 gaps.push(self.settings.describe_loss(GapCause::Damaged, log, lost));
             }
             page.truncate();
@@ -240,7 +239,7 @@ impl AuditStore {
 }
 
 impl StoreSettings {
-    fn describe_loss(&self, cause: GapCause, log: &SegmentedLog, lost: SegmentSummary) -> AuditGap {
+    fn describe_loss(&self, cause: GapCause, log: &SegmentedLog, lost: RecordSummary) -> AuditGap {
         AuditGap {
             from: Some(AuditTime(lost.first)),
             count: Some(lost.count),
