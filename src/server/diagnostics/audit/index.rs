@@ -19,6 +19,9 @@ pub(super) struct AuditIndex {
     pub(super) began: AuditTime,
     /// The latest time at which the server is known to have been recording.
     pub(super) alive: AuditTime,
+    /// The latest record that was deleted for its age. The retention may have been shorter then, or
+    /// the clock ahead.
+    pub(super) expired: AuditTime,
     pub(super) is_closed: bool,
     /// The servers of the cluster, so that a removal is noticed.
     pub(super) servers: BTreeSet<NodeName>,

@@ -135,11 +135,11 @@ impl AuditStore {
         self.write_repeats(now);
         let (server, cutoff) = (&self.settings.server, now.before(self.settings.retention));
         let mut gaps = self.index.gaps.clone();
-        gaps.push(match self.index.began {
-            AuditTime(began) if cutoff <= began => {
-                AuditGap::new(server, GapCause::NotStarted, began)
-            }
-            _ => AuditGap::new(server, GapCause::Expired, cutoff),
+        let (began, expired) = (self.index.began.0, cutoff.max(self.index.expired.0));
+        gaps.push(if expired < began {
+            AuditGap::new(server, GapCause::NotStarted, began)
+        } else {
+            AuditGap::new(server, GapCause::Expired, expired)
         });
         gaps.retain(|it| query.overlaps(it.from.unwrap_or_default().0, it.until.0));
         let query = AuditQuery { from: query.from.max(cutoff), ..query.clone() };
@@ -175,7 +175,7 @@ impl AuditStore {
         for (log, _) in &mut self.logs {
             log.load(&paths)?;
         }
-        let Some(AuditIndex { began, alive, is_closed, servers, gaps }) = earlier else {
+        let Some(AuditIndex { began, alive, expired, is_closed, servers, gaps }) = earlier else {
             return Ok(());
         };
         let cause = if is_closed { GapCause::Stopped } else { GapCause::Crashed };
@@ -185,6 +185,7 @@ impl AuditStore {
             self.index.add_gap(gap);
         }
         self.index.began = began;
+        self.index.expired = self.index.expired.max(expired);
         self.index.servers.extend(servers);
         Ok(())
     }
@@ -221,12 +222,11 @@ impl AuditStore {
         let cutoff = now.before(self.settings.retention);
         for (log, _) in &mut self.logs {
             while let Some(deleted) = log.delete_oldest(cutoff) {
-                if cutoff <= deleted.last {
-                    self.index.add_gap(self.settings.describe_loss(
-                        GapCause::Dropped,
-                        log,
-                        deleted,
-                    ));
+                if deleted.last < cutoff {
+                    self.index.expired = self.index.expired.max(AuditTime(deleted.last));
+                } else {
+                    let gap = self.settings.describe_loss(GapCause::Dropped, log, deleted);
+                    self.index.add_gap(gap);
                 }
             }
         }

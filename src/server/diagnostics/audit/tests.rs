@@ -119,6 +119,20 @@ fn records_expire_on_disk_too() {
 }
 
 #[test]
+fn records_that_expired_under_a_wrong_clock_are_named() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = open(dir.path(), 1, 0);
+    add(&mut store, Keys, [record("a", 5)]);
+    store.maintain(second(400 * DAY));
+    store.close(second(10));
+    store.save(true).unwrap();
+    let report = read(&mut open(dir.path(), 1, 20), 30);
+    assert!(report.records.is_empty());
+    expect!["The records of s1 before 2024-10-04T00:00:05Z have expired."]
+        .assert_eq(&report.gaps[0].to_string());
+}
+
+#[test]
 fn records_wait_in_memory_while_the_disk_is_unusable() {
     let dir = tempfile::tempdir().unwrap();
     let (path, moved) = (dir.path().join("audit"), dir.path().join("moved"));
