@@ -66,7 +66,7 @@ impl SimProcess {
     /// Wraps `work` so that it runs as part of this process.
     pub fn run<'a, T>(&self, work: impl Future<Output = T> + Send + 'a) -> ProcessFuture<'a, T> {
         let slot = lock(&self.state).schedule.allocate_wake_slot();
-        ProcessFuture { process: self.clone(), slot, work: Box::pin(work) }
+        ProcessFuture { process: self.clone(), slot, work: Some(Box::pin(work)) }
     }
 
     /// Stops polling the process's futures until it is resumed. Its clock keeps running.
@@ -180,7 +180,8 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
 pub struct ProcessFuture<'a, T> {
     process: SimProcess,
     slot: WakeSlot,
-    work: Pin<Box<dyn Future<Output = T> + Send + 'a>>,
+    /// `None` only during the drop.
+    work: Option<BoxFuture<'a, T>>,
 }
 
 impl<T> Future for ProcessFuture<'_, T> {
@@ -201,7 +202,16 @@ impl<T> Future for ProcessFuture<'_, T> {
         let span = self.process.span.clone();
         let _entered = span.enter();
         let waker = self.slot.ordered_waker(context.waker());
-        self.work.as_mut().poll(&mut Context::from_waker(&waker))
+        let context = &mut Context::from_waker(&waker);
+        self.work.as_mut().map_or(Poll::Pending, |work| work.poll_unpin(context))
+    }
+}
+
+impl<T> Drop for ProcessFuture<'_, T> {
+    /// Destructors read the clock too, so they must also run in the process.
+    fn drop(&mut self) {
+        let _guard = CurrentProcessGuard(CURRENT.replace(Some(self.process.clone())));
+        self.work = None;
     }
 }
 
