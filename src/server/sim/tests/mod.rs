@@ -111,7 +111,7 @@ mod scripts {
         deaths_behind_blocked_port disk_failure_after_a_restart disk_failure_while_timeouts_change
         dns_during_elections dns_without_servers empty_majority ended_consensus expired_certificates
         failing_disk followers_cannot_reach_each_other full_disks revoked_token
-        updates_cancelled_in_a_partition
+        updates_cancelled_in_a_partition renumbered_while_enrolling
         hand_over hung_follower hung_leader isolated_leader isolated_servers lost_zone
         merged_pool moved_agent moved_alone moved_and_restarted moved_apart moved_instance
         moved_together narrow_link narrow_link_with_short_queue narrow_link_without_late_acks
