@@ -19,8 +19,8 @@ pub(super) struct AuditIndex {
     pub(super) began: AuditTime,
     /// The latest time at which the server is known to have been recording.
     pub(super) alive: AuditTime,
-    /// The latest record that was deleted for its age. The retention may have been shorter then, or
-    /// the clock ahead.
+    /// The latest record or gap that was deleted for its age. The retention may have been shorter
+    /// then, or the clock ahead.
     pub(super) expired: AuditTime,
     pub(super) is_closed: bool,
     /// The servers of the cluster, so that a removal is noticed.
@@ -70,7 +70,8 @@ impl AuditIndex {
     }
 
     pub(super) fn forget_gaps_before(&mut self, cutoff: Now) {
-        self.gaps.retain(|it| cutoff <= it.until.0);
+        let forgotten = self.gaps.extract_if(.., |it| it.until.0 < cutoff);
+        self.expired = forgotten.map(|it| it.until).fold(self.expired, AuditTime::max);
     }
 }
 

@@ -7,7 +7,7 @@ use expect_test::expect;
 use fs_err as fs;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::audit::{
-    AuditCaller, AuditKind, AuditQuery, AuditRecord, AuditReport, AuditResult, AuditTime,
+    AuditCaller, AuditGap, AuditKind, AuditQuery, AuditRecord, AuditReport, AuditResult, AuditTime,
     AuditedChange, GapCause,
 };
 use lictor_base::model::time::Now;
@@ -119,17 +119,20 @@ fn records_expire_on_disk_too() {
 }
 
 #[test]
-fn records_that_expired_under_a_wrong_clock_are_named() {
+fn period_that_expired_under_a_wrong_clock_is_named() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = open(dir.path(), 1, 0);
-    add(&mut store, Keys, [record("a", 5)]);
-    store.maintain(second(400 * DAY));
-    store.close(second(10));
-    store.save(true).unwrap();
-    let report = read(&mut open(dir.path(), 1, 20), 30);
-    assert!(report.records.is_empty());
-    expect!["The records of s1 before 2024-10-04T00:00:05Z have expired."]
-        .assert_eq(&report.gaps[0].to_string());
+    // The first period ends with a record, and the second with the gap of the restart.
+    for (started, last) in [(0, 5), (20, 20)] {
+        let mut store = open(dir.path(), 1, started);
+        add(&mut store, Keys, [record("a", 5)]);
+        store.maintain(second(400 * DAY));
+        store.close(second(started + 10));
+        store.save(true).unwrap();
+        let report = read(&mut open(dir.path(), 1, 40), 50);
+        assert!(report.records.is_empty());
+        let AuditGap { cause, until, .. } = report.gaps[0];
+        assert_eq!((cause, until.0), (GapCause::Expired, second(last)));
+    }
 }
 
 #[test]
