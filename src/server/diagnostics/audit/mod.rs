@@ -83,7 +83,7 @@ impl AuditLog {
 
     /// Saves the remaining records. Call this once no more requests can arrive.
     pub(crate) async fn close(&self) {
-        let can_write = !self.proposer.cluster_status().is_disk_full;
+        let can_write = self.can_write();
         let close = self.update(move |store| {
             store.close(clock::now());
             store.save(can_write)
@@ -94,8 +94,7 @@ impl AuditLog {
     }
 
     async fn save(&self, problems: &ProblemList, is_periodic: bool) {
-        // The remaining space is reserved for Raft.
-        let can_write = !self.proposer.cluster_status().is_disk_full;
+        let can_write = self.can_write();
         let result = self.update(move |store| {
             if is_periodic {
                 store.maintain(clock::now());
@@ -112,6 +111,7 @@ impl AuditLog {
 
     async fn read(&self, query: AuditQuery, acl: Authorizer) -> Option<VisibleRecords> {
         let acl = acl.without_missing_rule_log();
+        let can_write = self.can_write();
         let result = self.update(move |store| {
             let mut is_filtered = false;
             let report = store.read(&query, clock::now(), |record| {
@@ -119,9 +119,16 @@ impl AuditLog {
                 is_filtered |= !is_visible;
                 is_visible
             });
+            // The index must name the records that the read has expired. The next save reports errors.
+            let _ = store.save(can_write);
             (report, is_filtered)
         });
         result.await
+    }
+
+    /// The last space on a disk is reserved for Raft.
+    fn can_write(&self) -> bool {
+        !self.proposer.cluster_status().is_disk_full
     }
 
     /// Adds the queued records to the store, and then calls `work` on a blocking thread. Returns
