@@ -1,5 +1,7 @@
 //! Checks that a cluster without clients or faults makes few calls and disk writes.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use lictor_base::model::config::telemetry::TelemetryConfig;
@@ -36,18 +38,25 @@ async fn check_period(
     let recorder = MetricsRecorder::new(TelemetryConfig::default());
     let _recording = metrics::set_default_local_recorder(&recorder);
     let mut disks: Vec<_> =
-        writers.drain(..).map(|agent| (agent, data_dir_bytes(agent), 0)).collect();
+        writers.drain(..).map(|agent| (agent, list_file_sizes(agent), BTreeMap::new())).collect();
     for _ in 0..SAMPLES_PER_PERIOD {
         sleep(SAMPLE_INTERVAL).await;
         for (agent, before, writes) in &mut disks {
-            let bytes = data_dir_bytes(agent);
-            *writes += u32::from(std::mem::replace(before, bytes) != bytes);
+            let sizes = list_file_sizes(agent);
+            for (path, _) in sizes.difference(before) {
+                *writes.entry(path.clone()).or_insert(0) += 1;
+            }
+            *before = sizes;
         }
     }
-    writers.extend(disks.iter().filter(|(.., writes)| FILE_WRITES_MAX < *writes).map(|it| it.0));
-    if let Some(agent) = writers.first() {
-        return Err(format!("at rest, {} keeps writing to its data directory", agent.name()));
+    let mut error = None;
+    for (agent, _, writes) in disks {
+        if let Some((path, _)) = writes.iter().find(|(_, count)| FILE_WRITES_MAX < **count) {
+            error = Some(format!("at rest, {} keeps writing to {}", agent.name(), path.display()));
+            writers.push(agent);
+        }
     }
+    error.map_or(Ok(()), Err)?;
     let counters = recorder.cumulative_snapshot(Now(0)).counters;
     let servers = agents.iter().filter(|it| it.agent.raft().is_some()).count();
     // Each agent may renew its certificate, and each server polls the others once a second.
@@ -65,23 +74,26 @@ async fn check_period(
     Ok(())
 }
 
-/// A server's Raft log is on a simulated disk, so its writes are counted as commands instead.
-fn data_dir_bytes(agent: &AgentHandle) -> u64 {
-    let (mut dirs, mut bytes) = (vec![agent.control.machine.data_dir.clone()], 0);
+/// Returns the relative path and the size of each file in an agent's data directory.
+fn list_file_sizes(agent: &AgentHandle) -> BTreeSet<(PathBuf, u64)> {
+    let (mut dirs, mut files) = (vec![PathBuf::new()], BTreeSet::new());
     while let Some(dir) = dirs.pop() {
-        for entry in fs_err::read_dir(dir).into_iter().flatten().flatten() {
+        let entries = fs_err::read_dir(agent.control.machine.data_dir.join(&dir));
+        for entry in entries.into_iter().flatten().flatten() {
+            let path = dir.join(entry.file_name());
             match entry.metadata() {
-                Ok(metadata) if metadata.is_dir() => dirs.push(entry.path()),
-                metadata => bytes += metadata.map_or(0, |it| it.len()),
+                Ok(metadata) if metadata.is_dir() => dirs.push(path),
+                metadata => files.extend(metadata.map(|it| (path, it.len()))),
             }
         }
     }
-    bytes
+    files
 }
 
 const PERIODS_MAX: u32 = 6;
 const SAMPLES_PER_PERIOD: u32 = 6;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A cache that keeps rejecting an update still retries, and saves its file, once a second.
+/// A cache that keeps rejecting an update still retries, and saves its file, once a second. The limit
+/// applies to each file, because a renewed certificate and an expired TTL may share a period.
 const FILE_WRITES_MAX: u32 = 1;
