@@ -198,8 +198,8 @@ impl Membership {
         }
     }
 
-    /// Also asks a seed that knows the conflicting agent, because the addresses in its `records`,
-    /// including its own, may be outdated.
+    /// Treats a seed that knows the conflicting agent as a witness, and its merged `records` as its
+    /// first response. The addresses of all other witnesses may be outdated.
     pub(in crate::gossip) fn add_seed_as_witness(
         &mut self,
         name: &NodeName,
@@ -212,8 +212,15 @@ impl Membership {
             return;
         };
         let knows_rival = records.get(&rival.name).is_some_and(|it| it.identity == *rival);
-        if knows_rival && *name != rival.name && !witnesses.contains(&address) {
-            witnesses.insert(0, address);
+        if knows_rival && *name != rival.name {
+            if !witnesses.contains(&address) {
+                witnesses.insert(0, address);
+            }
+            self.finish_exchange(
+                &ExchangePurpose::Witness,
+                ExchangeOutcome::Answered,
+                self.outbox.now,
+            );
         }
     }
 
