@@ -46,6 +46,9 @@ const SHORT_TIMEOUT: Duration = Duration::from_millis(400);
 /// ephemeral port.
 const UNREACHABLE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 1);
 
+/// A name with so many letters that their random case is never all lowercase.
+const LONG_NAME: &str = "a-name-with-enough-letters-to-tell.example.";
+
 fn a_query(name: &str) -> UpstreamQuery {
     let name = Name::from_ascii(name).unwrap();
     UpstreamQuery { name, qtype: RecordType::A, dnssec_ok: false, checking_disabled: false }
@@ -102,14 +105,18 @@ fn format_fetched(fetched: &UpstreamResult) -> String {
     text
 }
 
+async fn check(timeout: Duration, script: &[RecursorScript], expected: &Expect) {
+    check_name("www.Example.", timeout, script, expected).await;
+}
+
 /// Fetches the same query twice, letting the cache expire in between. Asserts both results and the
 /// queries that each recursor received.
-async fn check(timeout: Duration, script: &[RecursorScript], expected: &Expect) {
+async fn check_name(name: &str, timeout: Duration, script: &[RecursorScript], expected: &Expect) {
     let recursors = start_recursors(script).await;
     let forwarder = forwarder(&config(&recursors, timeout), test_options());
     let mut text = String::new();
     for _ in 0..2 {
-        let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.Example.")).await;
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query(name)).await;
         writeln!(text, "{}", format_fetched(&fetched)).unwrap();
         advance_clock(&forwarder, Duration::from_secs(120));
     }
@@ -190,12 +197,13 @@ async fn truncated_answer_is_retried_over_tcp() {
 
 #[tokio::test]
 async fn case_mismatch_confirmed_over_tcp_disables_0x20() {
-    check(
+    check_name(
+        LONG_NAME,
         LONG_TIMEOUT,
         &[(&[&[OtherCase]], &[&[OtherCase]])],
         &expect![[r#"
-            NoError, www.example. 60 A
-            NoError, www.example. 60 A
+            NoError, a-name-with-enough-letters-to-tell.example. 60 A
+            NoError, a-name-with-enough-letters-to-tell.example. 60 A
             asked: udp tcp udp
         "#]],
     )
@@ -204,12 +212,13 @@ async fn case_mismatch_confirmed_over_tcp_disables_0x20() {
 
 #[tokio::test]
 async fn forged_case_mismatch_keeps_0x20() {
-    check(
+    check_name(
+        LONG_NAME,
         LONG_TIMEOUT,
         &[(&[&[OtherCase, Answer]], &[&[Answer]])],
         &expect![[r#"
-            NoError, www.example. 60 A
-            NoError, www.example. 60 A
+            NoError, a-name-with-enough-letters-to-tell.example. 60 A
+            NoError, a-name-with-enough-letters-to-tell.example. 60 A
             asked: udp tcp udp tcp
         "#]],
     )
@@ -263,10 +272,9 @@ async fn lost_datagram_is_retransmitted() {
 async fn each_query_has_random_port_id_and_case() {
     let recursors = start_recursors(&[(&[&[Answer]], &[&[Silence]])]).await;
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
-    let name = "a-name-with-enough-letters-to-tell.example.";
     for _ in 0..20 {
-        let fetched = forwarder.answer_from_cache_or_recursors(a_query(name)).await;
-        assert_eq!(format_fetched(&fetched), format!("NoError, {name} 60 A"));
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query(LONG_NAME)).await;
+        assert_eq!(format_fetched(&fetched), format!("NoError, {LONG_NAME} 60 A"));
         advance_clock(&forwarder, Duration::from_secs(120));
     }
     let received = lock(&recursors[0].received).clone();
