@@ -9,8 +9,16 @@ use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::catalog::{Excerpt, ExcerptKey};
 
 use crate::remote::cache::CatalogCacheInner;
-use crate::remote::excerpts::estimate_bytes;
+use crate::remote::excerpts::{PROVISIONAL, estimate_bytes};
 use crate::remote::state::CatalogCacheState;
+
+/// A large service that did not fit into the cache when it was downloaded.
+pub(super) struct ForwardedService {
+    bytes: usize,
+    /// The revision of its prefetched copy at that time.
+    prefetched: Revision,
+    downloaded_at: Now,
+}
 
 impl CatalogCacheState {
     /// Returns whether a downloaded entry may be cached. A large service displaces only unused
@@ -30,7 +38,9 @@ impl CatalogCacheState {
         if fits {
             self.forwarded.remove(key);
         } else {
-            self.forwarded.insert(key.clone(), (bytes, now));
+            let prefetched = self.prefetched_revision(key);
+            let service = ForwardedService { bytes, prefetched, downloaded_at: now };
+            self.forwarded.insert(key.clone(), service);
         }
         fits
     }
@@ -44,7 +54,16 @@ impl CatalogCacheState {
         if self.is_within_percent_of_limits(100) {
             return;
         }
-        for key in self.list_evictable_keys(Now(u64::MAX), shared) {
+        let mut keys = self.list_evictable_keys(Now(u64::MAX), shared);
+        if !self.contact.is_connected() {
+            // Copies from the prefetch go first, because it can restore them, and entries that it
+            // lacks go last. Most of the services that are queried in turn then stay cached.
+            keys.sort_by_cached_key(|key| {
+                let is_needed = self.excerpts.is_needed_in_outage(key, &self.prefetcher.store);
+                (is_needed, self.excerpts.revision(key) != PROVISIONAL)
+            });
+        }
+        for key in keys {
             // The margin lets one scan of the cache serve many insertions.
             if self.is_within_percent_of_limits(PERCENT_AFTER_EVICTION) {
                 break;
@@ -68,10 +87,15 @@ impl CatalogCacheState {
         }
         if !self.forwarded.is_empty() {
             let available = self.available_bytes(now, shared);
-            // A service may have shrunk or gone, which only another download shows.
-            self.forwarded.retain(|_, (bytes, downloaded)| {
-                available < *bytes && now.since(*downloaded) < EXCERPT_IDLE_MAX
+            let mut forwarded = std::mem::take(&mut self.forwarded);
+            forwarded.retain(|key, service| {
+                // Only another download shows whether a changed service has shrunk.
+                let is_unchanged = service.prefetched != Revision(0)
+                    && service.prefetched == self.prefetched_revision(key);
+                let is_recent = now.since(service.downloaded_at) < DOWNLOAD_INTERVAL;
+                (is_unchanged || is_recent) && available < service.bytes
             });
+            self.forwarded = forwarded;
         }
         self.publish_view_without_waking();
     }
@@ -118,6 +142,9 @@ const PERCENT_AFTER_EVICTION: usize = 98;
 
 /// This exceeds the usual intervals of monitoring.
 const UNUSED_AFTER: Duration = Duration::from_secs(600);
+
+/// The minimum time between two downloads of a forwarded service.
+const DOWNLOAD_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Servers before 0.16.0 accept 2,048 keys, including the pinned ones that are not cached yet.
 const OLDER_SERVER_KEYS_MAX: usize = 1_500;

@@ -20,6 +20,7 @@ use lictor_state::publish::ViewPublisher;
 use crate::remote::cache::{CatalogCacheInner, SubscribeOutcome};
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
+use crate::remote::eviction::ForwardedService;
 use crate::remote::excerpts::{ExcerptStore, PROVISIONAL};
 use crate::remote::file::{CacheLogEntry, CacheSnapshot, CacheWrite, ExcerptChange};
 use crate::remote::message::{SubscribeRequest, SubscribeResponse};
@@ -33,8 +34,7 @@ pub(super) struct CatalogCacheState {
     /// The number of entries that the servers accept in a subscription.
     pub(super) keys_max: usize,
     pub(super) bytes_max: usize,
-    /// The large services that did not fit, each with its size and the time of its download.
-    pub(super) forwarded: BTreeMap<ExcerptKey, (usize, Now)>,
+    pub(super) forwarded: BTreeMap<ExcerptKey, ForwardedService>,
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
     /// The highest revision of a server whose data the agent has cached. The entries' own revisions

@@ -128,3 +128,44 @@ async fn large_service_without_a_prefetched_copy_stays_forwarded_in_an_outage() 
     }
     agent.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn forwarded_service_is_cached_after_it_has_shrunk() {
+    let cluster = large_services::cluster_with_instances(20);
+    let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(100)).await;
+    agent.cache.shared.state.lock().unwrap().bytes_max = 50_000;
+    let key = service_key("web");
+    assert_eq!(agent.cache.subscribe(&key).await, Ok(SubscribeOutcome::TooLarge));
+    for node in 5..20 {
+        cluster.deregister(&format!("n{node}"), "web");
+    }
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(agent.cache.subscribe(&key).await, Ok(SubscribeOutcome::TooLarge));
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!(agent.cache.subscribe(&key).await, Ok(SubscribeOutcome::Cached));
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_displaces_few_large_services_and_none_that_the_prefetch_lacks() {
+    let (cluster, names) = (FakeCluster::new(), ["omitted", "a", "b", "c", "d", "e"]);
+    for (node, name) in (0..20).flat_map(|node| names.map(|name| (node, name))) {
+        cluster.register(&format!("n{node}"), name, "passing");
+    }
+    let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(110)).await;
+    // All but one of the services fit.
+    agent.cache.shared.state.lock().unwrap().bytes_max = 480_000;
+    let mut misses = Vec::new();
+    for is_up in [true, true, false, false, false, false] {
+        cluster.set_servers_up(is_up);
+        let mut missed = Vec::new();
+        for name in names {
+            sleep(Duration::from_secs(15)).await;
+            missed.extend((!agent.cache.is_cached(&service_key(name))).then_some(name));
+            agent.cache.subscribe(&service_key(name)).await.unwrap();
+        }
+        misses.push(missed.join(" "));
+    }
+    assert_eq!(misses, ["omitted a b c d e", "e", "e", "a e", "a e", "a e"]);
+    agent.stop().await;
+}
