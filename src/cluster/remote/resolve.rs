@@ -18,8 +18,8 @@ use crate::remote::ServerRoute;
 use crate::remote::cache::{CatalogCache, RemoteQueryError};
 use crate::remote::message::{decode_message, encode_message};
 
-/// The body of an [`RpcMethod::Resolve`] call. The response body is the DNS reply, which may be as
-/// large as a reply over TCP.
+/// The body of an [`RpcMethod::Resolve`] call. The response body is the DNS reply, which may
+/// exceed the size of a reply over TCP by some additional records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResolveRequest {
     pub query: Bytes,

@@ -137,6 +137,11 @@ pub trait UpstreamSource {
     fn is_client_access_already_checked(&self) -> bool {
         false
     }
+
+    /// Returns whether the response goes to another agent, which builds its client's from it.
+    fn is_response_for_agent(&self) -> bool {
+        false
+    }
 }
 
 /// The reason why a client agent could not cache a service or node.

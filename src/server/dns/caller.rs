@@ -17,6 +17,8 @@ pub(crate) struct DnsCaller {
     pub(super) client: IpAddr,
     /// Whether the client gets WAN addresses for names in other datacenters.
     pub(super) wants_wan: bool,
+    /// Whether the query has arrived in an RPC call.
+    pub(super) is_rpc: bool,
     /// Set if the query comes from another datacenter.
     pub(super) remote: Option<RemoteCaller>,
     /// The profile of the agent that forwarded the query, and the authorizer for its permissions.
@@ -32,7 +34,7 @@ impl DnsCaller {
             let acl = profile.permissions.rules.to_authorizer();
             (profile, acl)
         });
-        Self { client, wants_wan, remote: None, delegated }
+        Self { client, wants_wan, is_rpc: false, remote: None, delegated }
     }
 
     /// Describes the DNS client of a query that another agent forwarded to this server. `tokens` is
@@ -48,14 +50,16 @@ impl DnsCaller {
             Arc::make_mut(&mut selection).node = None;
         }
         let profile = rights.map(|permissions| DnsProfile { permissions, selection, format });
-        let Some(visit) = visit else { return Self::new(client, wants_wan, profile) };
+        let Some(visit) = visit else {
+            return Self { is_rpc: true, ..Self::new(client, wants_wan, profile) };
+        };
         let query = visit.query.map(ResolvedQuery::from_remote_datacenter);
         let remote = Some(RemoteCaller { wants_wan: visit.wants_wan, query });
         let acl = match &profile {
             Some(profile) => Some(profile.permissions.authorizer_for_cross_dc_query(tokens).await),
             None => None,
         };
-        Self { client, wants_wan, remote, delegated: profile.zip(acl) }
+        Self { client, wants_wan, is_rpc: true, remote, delegated: profile.zip(acl) }
     }
 
     /// Returns the authorizer to use instead of this agent's DNS token, if any.

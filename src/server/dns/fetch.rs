@@ -239,4 +239,8 @@ impl UpstreamSource for FetchedUpstream<'_> {
     fn is_client_access_already_checked(&self) -> bool {
         self.caller.is_some_and(DnsCaller::is_forwarded_by_other_agent)
     }
+
+    fn is_response_for_agent(&self) -> bool {
+        self.caller.is_some_and(|caller| caller.is_rpc)
+    }
 }

@@ -147,7 +147,10 @@ pub(in crate::responder) fn write_message(
         && authorities == encoded.authorities().len()
         && 0 < encoded.additional_set_count()
     {
+        let is_for_agent = !can_retry_over_tcp && envelope.context.upstream.is_response_for_agent();
+        writer.bytes_max += if is_for_agent { FORWARDED_GLUE_BYTES } else { 0 };
         additionals += writer.write_glue(scratch, |record| record.address_glue);
+        writer.bytes_max = bytes_max;
         additionals += writer.write_glue(scratch, |record| record.txt_glue);
         let (additional_sets, is_required) = encoded.additionals();
         let (count, is_complete) = writer.write_additionals(additional_sets);
@@ -405,6 +408,10 @@ pub(in crate::responder) fn write_servfail_header(header: QueryHeader, out: &mut
     out.clear();
     out.extend(header.id.to_be_bytes().into_iter().chain(flags).chain([0; 8]));
 }
+
+/// The space for addresses beyond the largest message, in a response to another agent. That agent may
+/// truncate the response for UDP, where the first records need their addresses.
+const FORWARDED_GLUE_BYTES: usize = 16 * 1024;
 
 /// Size of a TSIG record with the longest key name and MAC.
 const SIGNATURE_BYTES_MAX: usize = 360;

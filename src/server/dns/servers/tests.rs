@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use futures_util::FutureExt as _;
+use hickory_proto::op::Message;
 use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::config::forward::ForwardConfig;
 use lictor_base::model::limits::EXCERPT_INSTANCES_MAX;
@@ -371,5 +372,27 @@ async fn oversized_service_is_always_resolved_by_a_server() {
     "#]],
         )
         .await;
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn forwarded_srv_records_keep_their_addresses_over_udp() {
+    let server = TestServer::new();
+    server.apply(serde_json::json!({
+        "op": "prepared_query_create", "id": "11111111-0000-0000-0000-000000000000",
+        "name": "all", "service": {"service": "web"},
+    }));
+    // The SRV records alone fill the largest message.
+    for number in 0..1_000_u16 {
+        let [high, low] = number.to_be_bytes();
+        server.register(&format!("n{number:040}"), &format!("10.0.{high}.{low}"), "web");
+    }
+    let agent = TestAgent::start(&server);
+    for is_up in [true, false] {
+        server.is_up.send_replace(is_up);
+        let reply = Message::from_vec(&agent.query("all.query.consul", "SRV").await.1).unwrap();
+        assert!(reply.metadata.truncation && 5 < reply.answers.len());
+        assert_eq!(reply.additionals.len(), reply.answers.len());
+    }
     agent.stop().await;
 }
