@@ -54,6 +54,9 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
                 annotate_mass_failure(&reports, explanation);
                 annotate_lost_addresses(&reports, explanation);
                 annotate_unconfirmed(&api, &reports, explanation);
+                if let (Some(answer), Some(_)) = (&mut explanation.answer, client_agent) {
+                    answer.cache = format!("not cached: `{node}` forwards each query to a server");
+                }
             }
             json(call.pretty, &explanation)
         }

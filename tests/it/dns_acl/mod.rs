@@ -121,6 +121,8 @@ fn explanation_needs_agent_read_for_the_queried_agent() {
                 let expected = if node == readable { "\"question\"" } else { &denial };
                 assert!(response.contains(expected), "{question} at {node}:\n{response}");
                 assert!(!response.contains("vault"), "the DNS token applies:\n{response}");
+                let is_forwarded = response.contains("`c1` forwards each query to a server");
+                assert_eq!(is_forwarded, (node, readable) == ("c1", "c1"), "{response}");
             }
         }
     }

@@ -5,6 +5,7 @@ use lictor_base::model::name::Datacenter;
 use lictor_base::model::report::explanation::{InstanceVerdict, ZoneKind, ZoneReport};
 use lictor_state::acl::Authorizer;
 
+use crate::responder::answer::Answer;
 use crate::responder::cache::CacheDependency;
 use crate::responder::explain::instances::InstanceReportDraft;
 use crate::responder::explain::prepared;
@@ -168,8 +169,11 @@ fn describe_upstream_result(result: &UpstreamResult, source: &str) -> String {
 }
 
 /// Describes how long an answer stays cached.
-pub(super) fn describe_caching(dependency: Option<&CacheDependency>, is_sampled: bool) -> String {
-    let time_max = is_sampled.then(|| format!(", for {} s at most", DNS_SAMPLE_AGE_MAX.as_secs()));
+pub(super) fn describe_caching(answer: &Answer, dependency: Option<&CacheDependency>) -> String {
+    let is_unknown = answer.answers.is_empty()
+        && answer.ede == Some(ExtendedErrorKind::NxDomain(NxDomainReason::UnknownService));
+    let time_max =
+        answer.is_sampled.then(|| format!(", for {} s at most", DNS_SAMPLE_AGE_MAX.as_secs()));
     let time_max = time_max.unwrap_or_default();
     match dependency {
         Some(CacheDependency::Service(name, revision)) => {
@@ -185,6 +189,9 @@ pub(super) fn describe_caching(dependency: Option<&CacheDependency>, is_sampled:
         }
         Some(CacheDependency::View(revision)) => {
             format!("cached while the catalog stays at revision {revision}")
+        }
+        None if is_unknown => {
+            "cached only on servers, and only if the query is repeated".to_owned()
         }
         Some(CacheDependency::Recursor(_)) | None => {
             "not cached: rebuilt for each query".to_owned()

@@ -204,7 +204,7 @@ fn answer_report(
         errors: edes
             .map(|reason| ExtendedErrorReport { code: reason.code(), text: reason.to_string() })
             .collect(),
-        cache: describe::describe_caching(dependency, answer.is_sampled),
+        cache: describe::describe_caching(answer, dependency),
     }
 }
 

@@ -325,7 +325,7 @@ fn unknown_service_is_explained() {
         answer    NXDOMAIN, authoritative
                   authority service.consul. 0 IN SOA ns.consul. hostmaster.consul. 4 3600 600 86400 0
                   ede 0: no such service
-                  not cached: rebuilt for each query
+                  cached only on servers, and only if the query is repeated
         message   119 bytes of 1232 at most; records: 0 answer, 1 authority, 0 additional"#]],
     );
 }
