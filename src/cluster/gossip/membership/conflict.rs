@@ -216,11 +216,8 @@ impl Membership {
             if !witnesses.contains(&address) {
                 witnesses.insert(0, address);
             }
-            self.finish_exchange(
-                &ExchangePurpose::Witness,
-                ExchangeOutcome::Answered,
-                self.outbox.now,
-            );
+            self.handle_conflict_poll_outcome(false, ExchangeOutcome::Answered);
+            self.handle_swim_notifications(None);
         }
     }
 
