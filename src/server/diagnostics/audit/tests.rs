@@ -7,7 +7,7 @@ use expect_test::expect;
 use fs_err as fs;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::audit::{
-    AuditCaller, AuditGap, AuditKind, AuditQuery, AuditRecord, AuditReport, AuditResult, AuditTime,
+    AuditCaller, AuditKind, AuditQuery, AuditRecord, AuditReport, AuditResult, AuditTime,
     AuditedChange, GapCause,
 };
 use lictor_base::model::time::Now;
@@ -130,8 +130,9 @@ fn period_that_expired_under_a_wrong_clock_is_named() {
         store.save(true).unwrap();
         let report = read(&mut open(dir.path(), 1, 40), 50);
         assert!(report.records.is_empty());
-        let AuditGap { cause, until, .. } = report.gaps[0];
-        assert_eq!((cause, until.0), (GapCause::Expired, second(last)));
+        let expected =
+            format!("The records of s1 before 2024-10-04T00:00:{last:02}Z have expired.");
+        assert_eq!(report.gaps[0].to_string(), expected);
     }
 }
 
