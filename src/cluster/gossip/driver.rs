@@ -384,7 +384,7 @@ impl PoolDriver {
             ExchangeOrigin::Join { reply, is_last } => {
                 let result = match result {
                     Ok(seed) if !is_last => {
-                        self.membership.add_seed_as_witness(&seed, to, &fetched);
+                        self.membership.add_seed_as_witness(&seed, to);
                         return self.exchanges.deferred_joins.push(DeferredJoin {
                             to,
                             reply,

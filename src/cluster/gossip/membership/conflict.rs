@@ -6,12 +6,11 @@
 //! (*witnesses*) whether they see it. A rival that responds keeps the identity: the newcomer
 //! yields, logs the conflict, and joins once the rival has been gone for a while. A rival that is
 //! already gone, such as an earlier run of this agent at another address, loses the identity
-//! immediately.
+//! immediately. A witness may be cut off itself, so its report applies only if no other contradicts it.
 //!
 //! If both agents are already members, the newer one wins. This happens when two pools merge, or
 //! when one agent runs a version without this check. SWIM has no other way to distinguish them.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -73,6 +72,8 @@ pub(super) struct NameConflict {
     /// Whether the most recently received member records list the agent with the same name or node
     /// ID as alive.
     is_reported_alive: bool,
+    /// When a witness reported the conflicting agent as gone, unless it was reported alive since.
+    reported_gone_at: Option<Now>,
     /// Whether the conflict is confirmed, i.e. both agents are alive, and has been logged.
     is_confirmed: bool,
 }
@@ -176,6 +177,7 @@ impl Membership {
             answered_at: None,
             reported_alive_at: now,
             is_reported_alive: false,
+            reported_gone_at: None,
             is_confirmed: false,
         });
         self.is_list_dirty = true;
@@ -198,21 +200,15 @@ impl Membership {
         }
     }
 
-    /// Treats a seed that knows the conflicting agent as a witness, and its merged `records` as its
-    /// first response. The addresses of all other witnesses may be outdated.
-    pub(in crate::gossip) fn add_seed_as_witness(
-        &mut self,
-        name: &NodeName,
-        address: SocketAddr,
-        records: &BTreeMap<NodeName, MemberRecord>,
-    ) {
+    /// Treats a seed as a witness, and its member list, which has just been merged, as its first
+    /// response. The addresses of all other witnesses may be outdated.
+    pub(in crate::gossip) fn add_seed_as_witness(&mut self, name: &NodeName, address: SocketAddr) {
         let LocalMemberState::Yielding(NameConflict { rival, witnesses, .. }) =
             &mut self.local.state
         else {
             return;
         };
-        let knows_rival = records.get(&rival.name).is_some_and(|it| it.identity == *rival);
-        if knows_rival && *name != rival.name {
+        if *name != rival.name && address != self.swim.identity().address {
             if !witnesses.contains(&address) {
                 witnesses.insert(0, address);
             }
@@ -222,7 +218,7 @@ impl Membership {
     }
 
     /// Checks whether the conflicting agent is alive, by querying both the agent itself and a
-    /// random other member.
+    /// random other member, or several after one has reported it as gone.
     pub(super) fn poll_conflicting_agent(&mut self) {
         let now = self.outbox.now;
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
@@ -239,10 +235,14 @@ impl Membership {
         if has_moved || SILENCE_MAX <= now.since(conflict.reported_alive_at) {
             return self.take_over_name_or_id(has_moved);
         }
-        let period = if conflict.is_confirmed { POLL_PERIOD } else { INITIAL_POLL_PERIOD };
+        let (period, count) = match conflict.reported_gone_at {
+            Some(_) => (SHORT_POLL_PERIOD, WITNESSES_MAX),
+            None if conflict.is_confirmed => (POLL_PERIOD, 1),
+            None => (SHORT_POLL_PERIOD, 1),
+        };
         conflict.next_poll = now.after(period);
-        let (rival, witness) =
-            (conflict.rival.clone(), self.rng.choice(conflict.witnesses.clone()));
+        let rival = conflict.rival.clone();
+        let witnesses = self.rng.choose_multiple(conflict.witnesses.iter().copied(), count);
         self.outbox.schedule(TimerEvent::PollRival, period);
         if UNCONFIRMED_MAX <= waited {
             self.confirm_and_log_conflict();
@@ -252,7 +252,7 @@ impl Membership {
             let (filter, records) = (filter.clone(), Vec::new());
             self.outbox.actions.push(GossipAction::Exchange { to, filter, records, purpose });
         };
-        if let Some(witness) = witness {
+        for witness in witnesses {
             start_exchange(witness, ExchangePurpose::Witness);
         }
         start_exchange(rival.address, ExchangePurpose::Rival(rival));
@@ -270,7 +270,7 @@ impl Membership {
         let now = self.outbox.now;
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         if std::mem::take(&mut conflict.is_reported_alive) && outcome == ExchangeOutcome::Answered {
-            conflict.reported_alive_at = now;
+            (conflict.reported_alive_at, conflict.reported_gone_at) = (now, None);
             if is_direct {
                 conflict.answered_at = Some(now);
                 self.confirm_and_log_conflict();
@@ -288,8 +288,14 @@ impl Membership {
             Some(answered_at) => (answered_at, FREE_AFTER),
             None => (conflict.started_at, GONE_AFTER),
         };
-        if is_gone && grace <= now.since(since) {
+        if !is_gone || now.since(since) < grace {
+            return;
+        }
+        if is_direct || GONE_AFTER <= now.since(*conflict.reported_gone_at.get_or_insert(now)) {
             self.take_over_name_or_id(true);
+        } else if now.after(SHORT_POLL_PERIOD) < conflict.next_poll {
+            conflict.next_poll = now.after(SHORT_POLL_PERIOD);
+            self.outbox.schedule(TimerEvent::PollRival, SHORT_POLL_PERIOD);
         }
     }
 
@@ -433,13 +439,14 @@ impl Claimant {
 }
 
 /// Interval between checks whether an agent with the same name or node ID is alive, until the
-/// conflict is confirmed. `POLL_PERIOD` applies afterwards.
-const INITIAL_POLL_PERIOD: Duration = Duration::from_millis(250);
+/// conflict is confirmed, and after a witness has reported it as gone. Otherwise `POLL_PERIOD` applies.
+const SHORT_POLL_PERIOD: Duration = Duration::from_millis(250);
 
 const POLL_PERIOD: Duration = Duration::from_secs(5);
 
 /// How long to wait before taking over the name or node ID of a conflicting agent that appears to
-/// be gone and has never responded, since it may be restarting.
+/// be gone and has never responded, since it may be restarting. Witnesses have as long to
+/// contradict each other.
 const GONE_AFTER: Duration = Duration::from_millis(900);
 
 /// Grace period before taking over the identity of a conflicting agent that has responded before.

@@ -137,6 +137,26 @@ fn closed_witness_ports_do_not_free_a_name() {
 }
 
 #[test]
+fn one_isolated_witness_does_not_free_a_name() {
+    // The witness is cut off before the conflict is confirmed, or after it.
+    for (seed, delay_s) in (0..5).zip([0, 0, 12, 12, 30]) {
+        let mut network = converged_pool(seed, 4);
+        let newcomer = network.add_agent("n1", 9);
+        network.cut_links.insert((newcomer, 1));
+        network.join(newcomer, 0);
+        network.run_for(Duration::from_secs(delay_s));
+        network.cut_links.extend([(3, 0), (3, 1), (3, 2)]);
+        network.run_for(Duration::from_secs(90));
+        let owner = &network.agents[1];
+        assert_eq!(network.agents[0].members[&owner.name].address, owner.address.ip(), "{seed}");
+
+        network.agents[1].state = ProcessState::PoweredOff;
+        network.cut_links.clear();
+        await_member(&mut network, newcomer, 20, &format!("seed {seed}"));
+    }
+}
+
+#[test]
 fn agent_keeps_its_name_after_address_change() {
     for seed in 0..3 {
         // The old host is either powered off, or still running without the agent.

@@ -36,6 +36,8 @@ pub(super) struct GossipNetwork {
     pub(super) sent_bytes: usize,
     /// `(sender, receiver)` pairs for which UDP is dropped.
     pub(super) udp_blocks: BTreeSet<(usize, usize)>,
+    /// Pairs of agents that cannot reach each other at all.
+    pub(super) cut_links: BTreeSet<(usize, usize)>,
     /// Number of TCP connections that were opened to carry gossip datagrams.
     pub(super) fallback_count: usize,
     pub(super) exchange_count: usize,
@@ -151,6 +153,7 @@ impl GossipNetwork {
             loss_percent: 0,
             sent_bytes: 0,
             udp_blocks: BTreeSet::new(),
+            cut_links: BTreeSet::new(),
             fallback_count: 0,
             exchange_count: 0,
             timing,
@@ -578,7 +581,8 @@ impl GossipNetwork {
     fn reachable_agent(&self, by: usize, address: SocketAddr) -> Option<usize> {
         let is_listening = |agent: &&usize| self.agents[**agent].state != ProcessState::PoweredOff;
         let to = *self.agents_by_address.get(&address)?.iter().rfind(is_listening)?;
-        (self.agents[to].side == self.agents[by].side).then_some(to)
+        let is_cut = self.cut_links.contains(&(by, to)) || self.cut_links.contains(&(to, by));
+        (self.agents[to].side == self.agents[by].side && !is_cut).then_some(to)
     }
 
     /// Returns a delay of 1 to 3 ms, typical of a LAN with busy hosts.

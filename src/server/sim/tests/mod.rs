@@ -119,7 +119,8 @@ mod scripts {
         paused_while_loading primary_agent_restarts
         primary_cut_off primary_gets_a_check_while_starting primary_on_a_server primary_starts_late
         primary_starts_slowly rejected_agent removed_lease renumbered_and_wiped renumbered_site
-        renumbered_during_a_conflict renumbered_while_joining returns_with_the_old_key
+        renumbered_during_a_conflict restarted_during_a_conflict
+        renumbered_while_joining returns_with_the_old_key
         response_cut_after_headers restarted_leader routine_restarts
         servers_die_before_prefetch site_shutdown slow_agent slow_disk slow_disks slow_leader
         slow_network standbys_lost_with_primary tags_change_behind_a_bridge
