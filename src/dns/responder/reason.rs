@@ -56,6 +56,10 @@ impl ExtendedErrorKind {
         if rcode == ResponseCode::NXDomain { Self::StaleNxDomain(age) } else { Self::Stale(age) }
     }
 
+    pub(super) fn is_stale(self) -> bool {
+        matches!(self, Self::Stale(_) | Self::StaleNxDomain(_))
+    }
+
     /// Returns the INFO-CODE (RFC 8914 §4).
     pub(super) fn code(self) -> u16 {
         match self {

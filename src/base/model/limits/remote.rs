@@ -52,7 +52,7 @@ pub const EXCERPT_LOG_COMPACT_BYTES_MIN: u64 = 256 * 1024;
 
 /// Capacity of a client agent's cache of DNS answers from servers, used while no server is
 /// reachable.
-pub const SERVER_ANSWER_CACHE_BYTES_MAX: usize = 1024 * 1024;
+pub const SERVER_ANSWER_CACHE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Default of `dns_config.prefetch_limit`: the number of instances that a client agent caches in
 /// advance.

@@ -140,9 +140,7 @@ impl AnswerContext<'_> {
         if matches!(self.target.zone, MatchedZone::Unloaded(_)) {
             return self.dynamic_zone_answer(answer);
         }
-        // Avoid two "stale answer" extended errors. An expired server response already has one with
-        // its own age, so clear `is_from_catalog`, which would add another for the local catalog.
-        Answer { is_from_catalog: upstream.stale_for.is_none(), ..answer }
+        Answer { is_from_catalog: true, ..answer }
     }
 
     /// Adapts a lictor server's response for a name in a dynamic zone (`dns_zones`).

@@ -185,8 +185,7 @@ fn answer_report(
     envelope: &ResponseEnvelope<'_>,
 ) -> AnswerReport {
     let line = |record: &ResourceRecord| format_record(record, envelope.question);
-    let stale_ede = envelope.extended_error_if_stale(answer.is_from_catalog, answer.rcode);
-    let edes = [answer.ede, stale_ede].into_iter().flatten();
+    let edes = envelope.extended_errors(answer.ede, answer.is_from_catalog, answer.rcode);
     let set = |set: &AdditionalSet| -> Vec<String> {
         let record = |(ttl, data): &(_, RecordData)| {
             line(&ResourceRecord { owner: set.owner.clone(), ttl: *ttl, data: data.clone() })

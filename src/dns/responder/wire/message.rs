@@ -36,15 +36,18 @@ pub(in crate::responder) struct ResponseEnvelope<'a> {
 }
 
 impl ResponseEnvelope<'_> {
-    /// Returns the "stale answer" extended error if the answer comes from a stale catalog.
-    pub(in crate::responder) fn extended_error_if_stale(
+    /// Returns an answer's own extended error, and "stale answer" if it comes from a stale catalog.
+    /// A server's earlier response already has that error, with its own age.
+    pub(in crate::responder) fn extended_errors(
         &self,
+        own: Option<ExtendedErrorKind>,
         is_from_catalog: bool,
         rcode: ResponseCode,
-    ) -> Option<ExtendedErrorKind> {
-        let age = self.context.age;
-        (is_from_catalog && self.context.is_catalog_stale())
-            .then(|| ExtendedErrorKind::stale(age, rcode))
+    ) -> impl Iterator<Item = ExtendedErrorKind> {
+        let is_stale = is_from_catalog
+            && self.context.is_catalog_stale()
+            && !own.is_some_and(ExtendedErrorKind::is_stale);
+        own.into_iter().chain(is_stale.then(|| ExtendedErrorKind::stale(self.context.age, rcode)))
     }
 
     /// Returns the statistics for a response, with `is_cached` set to `false`.
@@ -58,9 +61,7 @@ impl ResponseEnvelope<'_> {
             rcode: encoded.rcode,
             is_truncated,
             is_cached: false,
-            is_stale: self
-                .extended_error_if_stale(encoded.is_from_catalog, encoded.rcode)
-                .is_some(),
+            is_stale: encoded.is_from_catalog && self.context.is_catalog_stale(),
             is_failing_open: matches!(encoded.ede, Some(ExtendedErrorKind::FailingOpen(_))),
         }
     }

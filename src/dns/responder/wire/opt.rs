@@ -27,8 +27,7 @@ pub(in crate::responder) fn write_opt(
     let flags = if edns.dnssec_ok { FLAG_DO } else { 0 };
     out.extend_from_slice(&[0, 0, TYPE_OPT, size_high, size_low, rcode_high, 0, flags, 0, 0, 0]);
     let length_at = out.len() - 2;
-    let stale_ede = envelope.extended_error_if_stale(encoded.is_from_catalog, encoded.rcode);
-    for ede in [encoded.ede, stale_ede].into_iter().flatten() {
+    for ede in envelope.extended_errors(encoded.ede, encoded.is_from_catalog, encoded.rcode) {
         write_option(out, OPTION_EXTENDED_ERROR, |out| {
             out.extend_from_slice(&ede.code().to_be_bytes());
             // Writing to a `Vec` cannot fail.

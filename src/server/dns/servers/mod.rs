@@ -3,7 +3,7 @@
 
 use std::hash::BuildHasher as _;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use hickory_proto::rr::Record;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVER_ANSWER_CACHE_BYTES_MAX};
 use lictor_base::model::number::Revision;
+use lictor_base::util::lock::lock;
 use lictor_cluster::remote::{
     CatalogCache, ReplyVersion, ResolveRequest, SubscribeOutcome, encode_message,
 };
@@ -22,7 +23,7 @@ use lictor_dns::responder::upstream::{
 };
 use lictor_state::catalog::ExcerptKey;
 use quick_cache::Weighter;
-use quick_cache::sync::Cache;
+use quick_cache::unsync::Cache;
 use tokio::time::Instant;
 
 use crate::dns::caller::ForwardedCaller;
@@ -31,8 +32,9 @@ use crate::dns::caller::ForwardedCaller;
 pub(in crate::dns) struct ServerResolver {
     pub(in crate::dns) cache: CatalogCache,
     /// The last reply from a lictor server to each forwarded DNS question. It is served only while
-    /// no server is reachable, or the server has older data.
-    replies: Cache<UpstreamQuery, CachedReply, ReplyWeighter>,
+    /// no server is reachable, or the server has older data. A sharded cache would reject large
+    /// replies on a machine with many cores.
+    replies: Mutex<Cache<UpstreamQuery, CachedReply, ReplyWeighter>>,
 }
 
 #[derive(Clone)]
@@ -54,7 +56,8 @@ impl ServerResolver {
     pub(in crate::dns) fn new(cache: CatalogCache) -> Self {
         let estimated_items = SERVER_ANSWER_CACHE_BYTES_MAX / TYPICAL_REPLY_BYTES;
         let weight = u64::try_from(SERVER_ANSWER_CACHE_BYTES_MAX).unwrap_or(u64::MAX);
-        Self { cache, replies: Cache::with_weighter(estimated_items, weight, ReplyWeighter) }
+        let replies = Mutex::new(Cache::with_weighter(estimated_items, weight, ReplyWeighter));
+        Self { cache, replies }
     }
 
     /// Returns the time since a server last confirmed that the cache is current.
@@ -123,9 +126,8 @@ impl ServerResolver {
         let permissions_hash =
             FixedState::default().hash_one(encode_message(&caller.profile.permissions));
         let cached = || {
-            self.replies
-                .get(upstream_query)
-                .filter(|cached| cached.permissions_hash == permissions_hash)
+            let cached = lock(&self.replies).get(upstream_query).cloned();
+            cached.filter(|cached| cached.permissions_hash == permissions_hash)
         };
         let repeat = |cached: CachedReply| {
             let answer =
@@ -159,12 +161,13 @@ impl ServerResolver {
                 // ones. Do cache NODATA: resolvers wait for the empty AAAA answer before they use the A
                 // record, so both are needed during an outage.
                 let is_denial = answer.rcode == ResponseCode::NXDomain && answer.answers.is_empty();
-                let current = self.replies.peek(upstream_query);
+                let mut replies = lock(&self.replies);
+                let current = replies.peek(upstream_query);
                 if current.map_or(!is_denial, |it| !version.is_older_than(it.version)) {
                     let received_at = Instant::now();
                     let reply =
                         CachedReply { bytes, version, is_denial, received_at, permissions_hash };
-                    self.replies.insert(upstream_query.clone(), reply);
+                    replies.insert(upstream_query.clone(), reply);
                 }
                 UpstreamResult::Answered(Arc::new(answer))
             }

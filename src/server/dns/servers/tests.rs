@@ -176,7 +176,7 @@ impl TestAgent {
         let mut output = String::new();
         for question in questions.split(", ") {
             let (name, qtype) = question.split_once(' ').unwrap();
-            let (suffix, reply) = self.query(name, qtype).await;
+            let (suffix, reply) = self.query(name, qtype, &QueryOptions::default()).await;
             writeln!(output, "{question}{suffix}").unwrap();
             let reply = text::normalize_for_comparison(&text::format_message(&reply));
             let is_relevant =
@@ -188,8 +188,13 @@ impl TestAgent {
         expected.assert_eq(&output);
     }
 
-    async fn query(&self, name: &str, qtype: &str) -> (&'static str, Vec<u8>) {
-        let bytes = responder::build_query(name, qtype, &QueryOptions::default(), 7).unwrap();
+    async fn query(
+        &self,
+        name: &str,
+        qtype: &str,
+        options: &QueryOptions,
+    ) -> (&'static str, Vec<u8>) {
+        let bytes = responder::build_query(name, qtype, options, 7).unwrap();
         let (transport, source) = (DnsTransport::Udp, SocketAddr::from(([127, 0, 0, 1], 5353)));
         let incoming = IncomingQuery { bytes: &bytes, transport, source };
         let (reply, is_deferred) = self.handler.exchange(&incoming).await.unwrap();
@@ -376,11 +381,11 @@ async fn oversized_service_is_always_resolved_by_a_server() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn forwarded_srv_records_keep_their_addresses_over_udp() {
+async fn large_forwarded_answers_are_retained_with_their_addresses() {
     let server = TestServer::new();
     server.apply(serde_json::json!({
         "op": "prepared_query_create", "id": "11111111-0000-0000-0000-000000000000",
-        "name": "all", "service": {"service": "web"},
+        "name": "", "template": {"kind": "name_prefix_match"}, "service": {"service": "web"},
     }));
     // The SRV records alone fill the largest message.
     for number in 0..1_000_u16 {
@@ -388,11 +393,19 @@ async fn forwarded_srv_records_keep_their_addresses_over_udp() {
         server.register(&format!("n{number:040}"), &format!("10.0.{high}.{low}"), "web");
     }
     let agent = TestAgent::start(&server);
+    let query = async |name: &str, edns| {
+        let options = QueryOptions { edns, ..QueryOptions::default() };
+        let reply = agent.query(&format!("{name}.query.consul"), "SRV", &options).await.1;
+        let reply = Message::from_vec(&reply).unwrap();
+        assert_eq!(reply.additionals.len(), reply.answers.len(), "{name}");
+        (reply.answers.len(), reply.metadata.truncation)
+    };
     for is_up in [true, false] {
         server.is_up.send_replace(is_up);
-        let reply = Message::from_vec(&agent.query("all.query.consul", "SRV").await.1).unwrap();
-        assert!(reply.metadata.truncation && 5 < reply.answers.len());
-        assert_eq!(reply.additionals.len(), reply.answers.len());
+        for name in (0..20).map(|number| format!("q{number:02}")) {
+            assert_eq!(query(&name, QueryOptions::default().edns).await, (12, true));
+        }
+        assert_eq!(query("q00", None).await, (3, false));
     }
     agent.stop().await;
 }
