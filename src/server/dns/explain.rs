@@ -21,7 +21,7 @@ use crate::dns::responder::{DnsResponder, UNKNOWN_PORT};
 /// Explains how a query would be answered now, showing only data that `viewer` may read.
 ///
 /// A client agent first fetches the services and nodes that the query needs. Returns `None` if
-/// the client agent would forward the query to a lictor server, and an error message for the
+/// a lictor server answers the query for the client agent, and an error message for the
 /// user if the query is invalid.
 ///
 /// `profile` is set when this server explains a query on behalf of a client agent.

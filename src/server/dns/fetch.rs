@@ -138,9 +138,12 @@ impl FetchResults {
     pub(crate) const NONE: &'static Self =
         &Self { from_recursors: Vec::new(), missing: Vec::new(), from_servers: Vec::new() };
 
-    /// Returns whether any of the lookups forwarded a DNS question to a lictor server.
+    /// Returns whether a lictor server has responded to a forwarded DNS question.
     pub(crate) fn has_server_answer(&self) -> bool {
-        !self.from_servers.is_empty()
+        self.from_servers.iter().any(|(_, result)| match result {
+            UpstreamResult::Answered(answer) => answer.stale_for.is_none(),
+            UpstreamResult::Failed(error) => *error != UpstreamError::Unreachable,
+        })
     }
 
     fn extend(&mut self, results: Vec<FetchOutcome>) {

@@ -40,6 +40,10 @@ async fn forwarded_names_follow_the_client_agents_settings_also_in_an_outage() {
             ask("1.2.0.192.in-addr.arpa", "PTR").await[0].data.to_string(),
             "web.service.dc1.corp.test."
         );
+        let explain = "GET /v1/dns/explain?name=q.query.corp.test";
+        let explanation = client.send(explain, &Value::Null).await.unwrap().json();
+        let outcome = explanation["names"][0]["outcome"].as_str().unwrap();
+        assert_eq!(outcome.contains("stale for"), ttl == 0, "{explanation}");
         cluster.cut_off(&[1]).await;
     }
 }
