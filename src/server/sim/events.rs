@@ -147,11 +147,13 @@ impl EventBuilder<'_> {
 
     /// Copies a server's disk at any time, and rolls it back once all other servers have its data.
     fn roll_back_server(&mut self) {
-        use NodeAction::{CopyDisk, Demote, Kill, Remove, RollBackDisk, Start, WipeDisk};
-        // A rollback breaks Raft's assumptions, so no other data may be lost. The applications
-        // would also lose their registrations.
+        use NodeAction::{CopyDisk, Demote, FailDisk, Kill, Remove, RollBackDisk, Start, WipeDisk};
+        // A rollback breaks Raft's assumptions, so no other data may be lost, and a failed disk
+        // may outlast `recover`. The applications would also lose their registrations.
         let loses_data = self.script.has_restore()
-            || [WipeDisk, Remove, Demote].into_iter().any(|it| self.script.has_node_action(it));
+            || [WipeDisk, FailDisk, Remove, Demote]
+                .into_iter()
+                .any(|it| self.script.has_node_action(it));
         if loses_data || self.script.has_applications || self.script.servers < 3 {
             return;
         }
