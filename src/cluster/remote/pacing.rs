@@ -4,7 +4,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use lictor_base::model::limits::PREFETCH_PAUSE_MAX;
+use lictor_base::model::limits::{PREFETCH_PAGE_BYTES, PREFETCH_PAUSE_MAX};
 use lictor_base::supervise::Throttle;
 use lictor_base::util::lock::lock;
 use lictor_base::util::rate::TokenBucket;
@@ -58,9 +58,8 @@ impl ResponsePacer {
 
     /// Counts a page of prefetched services, and returns the pause before the agent's next one.
     pub(super) fn record_page(&self, bytes: usize) -> Duration {
-        if self.is_overloaded() {
-            return PREFETCH_PAUSE_MAX;
-        }
+        // A shortened page counts in full, so that the pause grows with the number of agents.
+        let bytes = if self.is_overloaded() { bytes.max(PREFETCH_PAGE_BYTES) } else { bytes };
         self.prefetched_bytes.reserve(u32::try_from(bytes).unwrap_or(u32::MAX), PREFETCH_PAUSE_MAX)
     }
 }
@@ -175,14 +174,16 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn prefetch_yields_only_while_updates_wait() {
         let pacer = ResponsePacer::default();
+        let pause_after = |agents| (0..agents).map(|_| pacer.record_page(1)).max().unwrap();
         let fill = async |queue: &BuildQueue, count| {
             join_all((0..count).map(|_| queue.run(|| queue.charge(WORK_MAX)))).await;
-            pacer.record_page(1)
+            pause_after(200)
         };
         assert_eq!(fill(&pacer.downloads, 9).await, Duration::ZERO);
         assert_eq!(fill(&pacer.updates, 3).await, Duration::ZERO);
-        assert_eq!(fill(&pacer.updates, 9).await, PREFETCH_PAUSE_MAX);
-        sleep(OVERLOAD_MEMORY).await;
-        assert_eq!(pacer.record_page(1), Duration::ZERO);
+        assert_eq!(fill(&pacer.updates, 9).await.as_secs(), 1);
+        assert_eq!(pause_after(1_000), PREFETCH_PAUSE_MAX);
+        sleep(PREFETCH_PAUSE_MAX + Duration::from_secs(1)).await;
+        assert_eq!(pause_after(1_000), Duration::ZERO);
     }
 }
