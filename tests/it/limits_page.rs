@@ -111,6 +111,7 @@ fn dns_limits() -> Vec<(&'static str, String)> {
         ("buffers of all TCP connections", format_bytes(max::DNS_TCP_BUFFERED_BYTES_MAX)),
         ("services, nodes and tokens that a client agent caches", format_count(max::EXCERPTS_MAX)),
         ("memory for those entries", format_bytes(max::EXCERPT_CACHE_BYTES_MAX)),
+        ("last answers to forwarded queries", format_bytes(max::SERVER_ANSWER_CACHE_BYTES_MAX)),
         ("memory for prefetched services", format_bytes(max::PREFETCH_BYTES_MAX)),
     ]
 }
