@@ -55,7 +55,8 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
                 annotate_lost_addresses(&reports, explanation);
                 annotate_unconfirmed(&api, &reports, explanation);
                 if let (Some(answer), Some(_)) = (&mut explanation.answer, client_agent) {
-                    answer.cache = format!("not cached: `{node}` forwards each query to a server");
+                    let cache = &answer.cache;
+                    answer.cache = format!("{cache}; `{node}` forwards each query to a server");
                 }
             }
             json(call.pretty, &explanation)
