@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 
+use foldhash::fast::RandomState;
 use lictor_base::model::report::audit::{AuditRecord, AuditTime};
 
 /// Maps each recent record, without its time, to its repeats.
 #[derive(Default)]
-pub(super) struct RepeatCounter(HashMap<AuditRecord, Repeats>);
+pub(super) struct RepeatCounter(HashMap<AuditRecord, Repeats, RandomState>);
 
 struct Repeats {
     unwritten: Option<AuditRecord>,
