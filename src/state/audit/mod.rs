@@ -193,9 +193,12 @@ impl Auditor {
         self.queued.notified().await;
     }
 
-    #[must_use]
-    pub fn take_records(&self, category: AuditCategory) -> QueuedRecords {
-        self.queue(category).map(|it| std::mem::take(&mut *lock(&it.queued))).unwrap_or_default()
+    /// Exchanges a category's queue for the empty `batch`. Two buffers thus take turns, because the
+    /// page faults of a new one would cost more than its records.
+    pub fn swap_queue(&self, category: AuditCategory, batch: &mut QueuedRecords) {
+        if let Some(queue) = self.queue(category) {
+            std::mem::swap(&mut *lock(&queue.queued), batch);
+        }
     }
 
     fn identify_caller(&self, requester: &Requester, principal: &Principal) -> Option<AuditCaller> {

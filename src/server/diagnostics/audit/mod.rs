@@ -142,7 +142,7 @@ impl AuditLog {
         let result = spawn_blocking(move || {
             store.load_once();
             store.track_servers(peers.into_iter().map(|it| it.node).collect(), clock::now());
-            store.add_queued(|category| auditor.take_records(category));
+            store.add_queued(|category, batch| auditor.swap_queue(category, batch));
             work(&mut store)
         });
         result.await.ok()

@@ -24,6 +24,8 @@ use crate::diagnostics::audit::segments::SegmentedLog;
 pub(super) struct AuditStore {
     settings: StoreSettings,
     logs: Vec<(SegmentedLog, RepeatCounter)>,
+    /// The empty buffers that replace the queues next.
+    batches: [QueuedRecords; AuditCategory::ALL.len()],
     index: AuditIndex,
     saved_index: Option<AuditIndex>,
     /// Nothing is saved until the files have been read, or it could overwrite them.
@@ -57,7 +59,8 @@ impl AuditStore {
         });
         let started = AuditTime(settings.started);
         let index = AuditIndex { began: started, alive: started, ..AuditIndex::default() };
-        Self { settings, logs: logs.into(), index, saved_index: None, loaded: None }
+        let batches = Default::default();
+        Self { settings, logs: logs.into(), batches, index, saved_index: None, loaded: None }
     }
 
     pub(super) fn load_once(&mut self) {
@@ -67,15 +70,17 @@ impl AuditStore {
         }
     }
 
-    pub(super) fn add_queued(&mut self, take: impl Fn(AuditCategory) -> QueuedRecords) {
+    pub(super) fn add_queued(&mut self, swap_queue: impl Fn(AuditCategory, &mut QueuedRecords)) {
         let (span_max, mut latest) = (self.segment_span_max(), self.settings.started);
-        for (log, repeats) in &mut self.logs {
-            let QueuedRecords { records, overflow } = take(log.category);
-            for record in records.into_iter().filter_map(|it| repeats.add(it)) {
+        for ((log, repeats), batch) in self.logs.iter_mut().zip(&mut self.batches) {
+            swap_queue(log.category, batch);
+            // This frees the buffer after a flood.
+            batch.records.shrink_to(4 * batch.records.len());
+            for record in batch.records.drain(..).filter_map(|it| repeats.add(it)) {
                 latest = latest.max(record.time.0);
                 log.append(&record, span_max);
             }
-            if let Some(lost) = overflow {
+            if let Some(lost) = batch.overflow.take() {
                 self.index.add_gap(self.settings.describe_loss(GapCause::Dropped, log, lost));
             }
         }

@@ -12,7 +12,6 @@ use lictor_base::model::report::audit::{
 };
 use lictor_base::model::time::Now;
 use lictor_state::audit::AuditCategory::{self, Keys, Policies};
-use lictor_state::audit::QueuedRecords;
 
 use super::store::{AuditStore, StoreSettings};
 
@@ -35,6 +34,23 @@ fn flood_displaces_only_its_own_category_and_is_counted() {
     let dropped: u64 = report.gaps.iter().filter_map(|it| it.count).sum();
     assert_eq!(dropped + report.records.len() as u64, 1 + 7 * 5_000);
     assert_eq!(report.gaps.iter().filter(|it| it.cause == GapCause::Dropped).count(), 7);
+}
+
+#[test]
+fn full_queue_is_saved_and_counted_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = open(dir.path(), 1, 0);
+    store.add_queued(|category, batch| {
+        if category == Keys {
+            batch.records.push(record("queued", 1));
+            batch.overflow.get_or_insert_default().add(&record("lost", 2));
+        }
+    });
+    store.add_queued(|_, batch| assert!(batch.records.is_empty() && batch.overflow.is_none()));
+    let report = read(&mut store, 3);
+    assert_eq!(report.records, [record("queued", 1)]);
+    let lost: Vec<_> = report.gaps.iter().filter_map(|it| Some((it.cause, it.count?))).collect();
+    assert_eq!(lost, [(GapCause::Dropped, 1)]);
 }
 
 #[test]
@@ -183,9 +199,10 @@ fn add(
     records: impl IntoIterator<Item = AuditRecord>,
 ) {
     let records: Vec<_> = records.into_iter().collect();
-    store.add_queued(|it| QueuedRecords {
-        records: if it == category { records.clone() } else { Vec::new() },
-        overflow: None,
+    store.add_queued(|it, batch| {
+        if it == category {
+            batch.records.clone_from(&records);
+        }
     });
 }
 
