@@ -333,7 +333,7 @@ impl CatalogCache {
         &self,
         key: &ExcerptKey,
     ) -> Result<SubscribeOutcome, RemoteQueryError> {
-        let is_forwarded = {
+        let (is_forwarded, is_download_rejected) = {
             // The cluster has just been replaced by a new one, in which the service or node may not
             // be registered again yet. Prefer the data that was prefetched from the old cluster.
             let mut state = lock(&self.shared.state);
@@ -343,13 +343,14 @@ impl CatalogCache {
             {
                 return Ok(copied);
             }
-            state.forwarded.contains_key(key)
+            let download = state.forwarded.get(key);
+            (download.is_some(), download.is_some_and(Option::is_some))
         };
         // If this agent has prefetched the service, accept only a server that has reached the
         // revision of that data, because a lagging server might report the service as absent.
         let at_least = lock(&self.shared.state).prefetched_revision(key);
         let mut fetching = pin!(async {
-            if is_forwarded {
+            if is_download_rejected {
                 self.wait_for_any_response().await.map(|()| SubscribeOutcome::TooLarge)
             } else {
                 self.fetch_at_least_revision(key, at_least).await
@@ -366,12 +367,13 @@ impl CatalogCache {
             self.shared.resubscribe.notify_one();
             return Ok(outcome);
         }
-        match early {
-            // The caller may still have the last answer that a server gave.
-            _ if is_forwarded => Ok(SubscribeOutcome::TooLarge),
+        let result = match early {
             Ok(failed) => failed,
+            Err(_elapsed) if is_download_rejected => Ok(SubscribeOutcome::TooLarge),
             Err(_elapsed) => fetching.await,
-        }
+        };
+        // The caller may still have the last answer that a server gave.
+        if is_forwarded { result.or(Ok(SubscribeOutcome::TooLarge)) } else { result }
     }
 
     /// Makes an empty call, which shows whether a server can take a forwarded query.

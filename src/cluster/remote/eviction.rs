@@ -12,8 +12,8 @@ use crate::remote::cache::CatalogCacheInner;
 use crate::remote::excerpts::{PROVISIONAL, estimate_bytes};
 use crate::remote::state::CatalogCacheState;
 
-/// A large service that did not fit into the cache when it was downloaded.
-pub(super) struct ForwardedService {
+/// Describes a large service that did not fit into the cache, so that it is not downloaded again.
+pub(super) struct RejectedDownload {
     bytes: usize,
     /// The revision of its prefetched copy at that time.
     prefetched: Revision,
@@ -39,8 +39,8 @@ impl CatalogCacheState {
             self.forwarded.remove(key);
         } else {
             let prefetched = self.prefetched_revision(key);
-            let service = ForwardedService { bytes, prefetched, downloaded_at: now };
-            self.forwarded.insert(key.clone(), service);
+            let download = RejectedDownload { bytes, prefetched, downloaded_at: now };
+            self.forwarded.insert(key.clone(), Some(download));
         }
         fits
     }
@@ -85,16 +85,18 @@ impl CatalogCacheState {
                 }
             }
         }
-        if !self.forwarded.is_empty() {
+        if self.forwarded.values().any(Option::is_some) {
             let available = self.available_bytes(now, shared);
             let mut forwarded = std::mem::take(&mut self.forwarded);
-            forwarded.retain(|key, service| {
-                // Only another download shows whether a changed service has shrunk.
-                let is_unchanged = service.prefetched != Revision(0)
-                    && service.prefetched == self.prefetched_revision(key);
-                let is_recent = now.since(service.downloaded_at) < DOWNLOAD_INTERVAL;
-                (is_unchanged || is_recent) && available < service.bytes
-            });
+            for (key, download) in &mut forwarded {
+                download.take_if(|it| {
+                    // Only another download shows whether a changed service has shrunk.
+                    let is_unchanged = it.prefetched != Revision(0)
+                        && it.prefetched == self.prefetched_revision(key);
+                    let is_recent = now.since(it.downloaded_at) < DOWNLOAD_INTERVAL;
+                    !(is_unchanged || is_recent) || it.bytes <= available
+                });
+            }
             self.forwarded = forwarded;
         }
         self.publish_view_without_waking();

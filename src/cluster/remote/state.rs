@@ -20,7 +20,7 @@ use lictor_state::publish::ViewPublisher;
 use crate::remote::cache::{CatalogCacheInner, SubscribeOutcome};
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
-use crate::remote::eviction::ForwardedService;
+use crate::remote::eviction::RejectedDownload;
 use crate::remote::excerpts::{ExcerptStore, PROVISIONAL};
 use crate::remote::file::{CacheLogEntry, CacheSnapshot, CacheWrite, ExcerptChange};
 use crate::remote::message::{SubscribeRequest, SubscribeResponse};
@@ -34,7 +34,9 @@ pub(super) struct CatalogCacheState {
     /// The number of entries that the servers accept in a subscription.
     pub(super) keys_max: usize,
     pub(super) bytes_max: usize,
-    pub(super) forwarded: BTreeMap<ExcerptKey, ForwardedService>,
+    /// The services that were too large when they were last fetched. With `None`, the next query
+    /// fetches the service again.
+    pub(super) forwarded: BTreeMap<ExcerptKey, Option<RejectedDownload>>,
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
     /// The highest revision of a server whose data the agent has cached. The entries' own revisions
@@ -111,6 +113,9 @@ impl CatalogCacheState {
         if excerpt.is_too_large {
             if !is_new {
                 self.evict(key, shared);
+            }
+            if matches!(key, ExcerptKey::Service(_)) {
+                self.forwarded.insert(key.clone(), None);
             }
             return Some(SubscribeOutcome::TooLarge);
         }

@@ -120,11 +120,11 @@ async fn large_service_without_a_prefetched_copy_stays_forwarded_in_an_outage() 
     let cluster = large_services::cluster_with_instances(20);
     let agent = cluster.start_agent(None, Now(0));
     agent.cache.shared.state.lock().unwrap().bytes_max = 50_000;
-    for is_up in [true, false, false] {
+    for (is_up, seconds) in [(true, 5), (false, 5), (false, 700), (false, 0)] {
         cluster.set_servers_up(is_up);
         let outcome = agent.cache.subscribe(&service_key("web")).await;
         assert_eq!(outcome, Ok(SubscribeOutcome::TooLarge));
-        sleep(Duration::from_secs(5)).await;
+        sleep(Duration::from_secs(seconds)).await;
     }
     agent.stop().await;
 }
