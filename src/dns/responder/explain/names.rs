@@ -10,6 +10,7 @@ use crate::responder::answer::hosts::HostInstance;
 use crate::responder::chain::LookupObserver;
 use crate::responder::explain::instances::{self, InstanceReportDraft};
 use crate::responder::explain::{describe, prepared};
+use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::target::{MatchedZone, NameKind, ServiceLookup};
 use crate::zone;
@@ -45,6 +46,7 @@ impl LookupObserver for NameTrace {
             }
         };
         let drafts = match &target.kind {
+            _ if !is_based_on_local_instances(&target.kind, outcome) => Vec::new(),
             NameKind::Service(ServiceLookup { name, .. })
             | NameKind::Instance { service: name, .. } => {
                 instances::explain_service_instances(answer_context, outcome, name, &self.viewer)
@@ -147,5 +149,17 @@ impl NameTrace {
             NameReport { instances: instances.collect(), ..report }
         };
         self.lookups.into_iter().map(finish).collect()
+    }
+}
+
+/// Otherwise, the view may be outdated, or have only the instances on a few cached nodes.
+fn is_based_on_local_instances(kind: &NameKind<'_>, outcome: &LookupOutcome<'_>) -> bool {
+    match outcome {
+        LookupOutcome::NotReady(cause) => *cause == ExtendedErrorKind::IncompleteService,
+        // A prepared query fails over because of its local instances.
+        LookupOutcome::FromServer(_) | LookupOutcome::Pending(_) => {
+            matches!(kind, NameKind::Query { .. })
+        }
+        _ => true,
     }
 }

@@ -14,6 +14,7 @@ use lictor_base::model::config::forward::ForwardConfig;
 use lictor_base::model::limits::EXCERPT_INSTANCES_MAX;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::number::Revision;
+use lictor_base::model::report::explanation::ExplainRequest;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{
     CatalogCache, CatalogCacheOptions, ServerRoute, SubscriberKind, handle_subscription,
@@ -21,7 +22,7 @@ use lictor_cluster::remote::{
 use lictor_dns::forward::Forwarder;
 use lictor_dns::responder::{self, DnsTransport, IncomingQuery, QueryOptions, text};
 use lictor_dns::zone::ZoneSet;
-use lictor_state::acl::AclsDisabled;
+use lictor_state::acl::{AclsDisabled, Authorizer};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View};
 use lictor_state::cluster::{RpcCall, RpcError, RpcFuture, RpcMethod, RpcTransport as Calls};
@@ -33,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::dns::DnsCatalog;
+use crate::dns::explain::explain_query;
 use crate::dns::handler::DnsHandler;
 use crate::dns::responder::DnsResponder;
 
@@ -201,6 +203,21 @@ impl TestAgent {
         (if is_deferred { " asks a server" } else { "" }, reply)
     }
 
+    /// Returns the number of instances that the explanation of `web.service.consul` lists.
+    async fn count_explained_instances(&self) -> usize {
+        let request = ExplainRequest {
+            name: "web.service.consul".to_owned(),
+            qtype: "A".to_owned(),
+            transport: DnsTransport::Udp,
+            udp_size: None,
+            dnssec_ok: false,
+            client: [127, 0, 0, 1].into(),
+        };
+        let viewer = Authorizer::allow_all();
+        let explanation = explain_query(&self.handler.responder, &request, &viewer, None).await;
+        explanation.unwrap().unwrap().names[0].instances.len()
+    }
+
     pub(in crate::dns) async fn stop(mut self) {
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
@@ -357,12 +374,13 @@ async fn outage_serves_stale_answers_and_never_nxdomain() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-async fn oversized_service_is_always_resolved_by_a_server() {
+async fn oversized_service_is_resolved_by_a_server_or_from_its_last_answer() {
     let server = TestServer::new();
     for number in 0..=EXCERPT_INSTANCES_MAX {
         // All instances share one address, so that the answer is short.
         server.register(&format!("n{number}"), "10.0.0.1", "web");
     }
+    server.register("own", "10.0.0.1", "web");
     let agent = TestAgent::start(&server);
     agent
         .check(
@@ -377,6 +395,35 @@ async fn oversized_service_is_always_resolved_by_a_server() {
     "#]],
         )
         .await;
+    server.is_up.send_replace(false);
+    sleep(Duration::from_secs(60)).await;
+    agent
+        .check(
+            "web.service.consul A",
+            expect![[r#"
+        web.service.consul A asks a server
+          status NOERROR
+          ede 3 Stale Answer: current as of 60 s ago
+          answer web.service.consul. 0 IN A 10.0.0.1
+    "#]],
+        )
+        .await;
+    assert_eq!(agent.count_explained_instances().await, 0);
+    agent.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn explanation_lists_no_part_of_a_service_that_is_not_cached() {
+    let server = TestServer::new();
+    server.register("own", "10.0.0.1", "web");
+    server.register("n2", "10.0.0.2", "web");
+    let agent = TestAgent::start(&server);
+    sleep(Duration::from_secs(1)).await;
+    for (is_up, count) in [(false, 0), (true, 2)] {
+        server.is_up.send_replace(is_up);
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(agent.count_explained_instances().await, count);
+    }
     agent.stop().await;
 }
 
