@@ -1,6 +1,7 @@
 """`import -follow` while its source and the copier itself fail."""
 
 import shutil
+import signal
 from pathlib import Path
 
 from machines import ACL, CONSUL, LICTOR, PATIENCE, Site, leader_of, meanwhile, until
@@ -40,9 +41,12 @@ class Follow(Site):
             second = self.follow(old)
             until(lambda: "another `lictor import -follow` is running" in second.said(), "the second copier")
             self.assertIn("another", self.new.run("import", "--remove", code=1))
+            # It could otherwise take over before the leader's next pass notices the free lock.
+            second.send_signal(signal.SIGSTOP)
             copier.kill()
             until(lambda: "not updated since" in self.new.run("dig", "-explain", "web.service.consul"), "the age")
             self.assertRegex(self.new.log(), "no longer updates its copies.* age=")
+            second.send_signal(signal.SIGCONT)
             until(lambda: "written" in second.said(), "the second copier's turn")
         self.assertEqual({str(answer) for answer in answers}, {"['10.0.0.1', '10.0.0.2']"})
         self.assertEqual(self.new.get("catalog/service/web"), before)
