@@ -115,9 +115,15 @@ impl CertificateRenewer {
 
     async fn run(&mut self) {
         let mut changed = self.catalog.reader.register_waiter(vec![Topic::Pki]);
-        // The time of the latest renewal in this process.
+        // The time of the latest renewal in this process and this cluster.
         let mut renewed_at: Option<Instant> = None;
+        let mut cluster_id = None;
         loop {
+            // A recovered cluster may have an earlier CA, which this agent will soon stop trusting.
+            let previous_id = std::mem::replace(&mut cluster_id, self.followed_cluster_id());
+            if previous_id.is_some() && previous_id != cluster_id {
+                renewed_at = None;
+            }
             if self.issuer.is_some() {
                 self.store_new_cluster().await;
                 self.follow_catalog();
@@ -157,6 +163,14 @@ impl CertificateRenewer {
             CatalogBackend::Raft(_) => false,
         };
         !self.catalog.proposer.leader_contact().has_leader && (has_met_other_ca || !is_accepted)
+    }
+
+    /// Returns `None` on a server, which restarts for a recovery.
+    fn followed_cluster_id(&self) -> Option<u64> {
+        match &self.catalog.backend {
+            CatalogBackend::Remote(remote) => remote.cache.cluster().map(|it| it.id),
+            CatalogBackend::Raft(_) => None,
+        }
     }
 
     /// Sets the certificate's gauges, and reports an overdue renewal. Older servers read the tag.
