@@ -23,9 +23,10 @@ PACKAGES = Path("/run/packages")
 PATH = "PATH=/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-def run(*words, typed="", fails=False):
+def run(*words, typed="", fails=False, timeout=600):
     """Runs a command, checks whether it failed, and returns all that it printed. `fails=None` allows both."""
-    done = subprocess.run(words, input=typed, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=600)
+    output = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+    done = subprocess.run(words, input=typed, timeout=timeout, **output)
     assert fails in (None, done.returncode != 0), f"exit code {done.returncode} of {words}:\n{done.stdout}"
     return done.stdout.strip()
 
