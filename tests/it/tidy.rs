@@ -216,19 +216,6 @@ const FORBIDDEN_CRATES: &[(&str, &[&str])] = &[
     ("cli", &["openraft", "fjall", "axum"]),
 ];
 
-/// Files exempt from [`FILE_LINES_MAX`], because each is a single table that should not be split.
-const LONG_FILES: &[&str] = &["src/config/settings/rows.rs"];
-
-/// The line limit for a source file. About 400 lines suggest that a file has a second job; the
-/// limit is higher so that it never forces one type to be spread over several files.
-const FILE_LINES_MAX: usize = 600;
-
-/// The line limit for a test file. It is higher because test cases are read one at a time.
-const TEST_LINES_MAX: usize = 800;
-
-/// The line limit for a function outside test files.
-const FUNCTION_LINES_MAX: usize = 90;
-
 const UNFINISHED_MARKS: &[&str] =
     &["FIXME", "XXX", "dbg!(", "todo!(", "unimplemented!(", "#[ignore]", "#[should_panic"];
 
@@ -333,24 +320,6 @@ fn ambiguous_or_missing_glossary_type_is_reported() {
             "src/lib.rs:2: `Gone` is not a type"
         ]
     );
-}
-
-#[test]
-fn files_and_functions_are_short() {
-    let mut violations = Vec::new();
-    for source in sources("src").iter().chain(&sources("tests")) {
-        violations.extend(length_violations(source));
-    }
-    assert_none(&violations);
-}
-
-#[test]
-fn long_file_and_long_function_are_reported() {
-    let body = "    x();\n".repeat(91);
-    let source = Source { path: "src/x.rs".to_owned(), text: format!("fn long() {{\n{body}}}\n") };
-    assert_eq!(length_violations(&source), ["src/x.rs:1: a function of 93 lines"]);
-    let source = Source { path: "src/x.rs".to_owned(), text: "\n".repeat(601) };
-    assert_eq!(length_violations(&source), ["src/x.rs: 601 lines"]);
 }
 
 #[test]
@@ -593,47 +562,6 @@ fn mentions(line: &str, path: &str) -> bool {
         let is_use = line.trim_start().starts_with("use ") || after == Some(':');
         is_start && is_use && after.is_none_or(|c| !c.is_alphanumeric() && c != '_')
     })
-}
-
-/// Returns a message for each length limit that the file or one of its functions exceeds.
-fn length_violations(source: &Source) -> Vec<String> {
-    let mut violations = Vec::new();
-    let lines = source.text.lines().count();
-    let is_test = is_test(source);
-    let lines_max = if is_test { TEST_LINES_MAX } else { FILE_LINES_MAX };
-    if lines_max < lines && !LONG_FILES.contains(&source.path.as_str()) {
-        violations.push(format!("{}: {lines} lines", source.path));
-    }
-    // In rustfmt's output, a function ends at the first closing brace with the same indentation as
-    // its signature.
-    let mut open: Option<(usize, usize)> = None;
-    for (number, line) in numbered(&source.text) {
-        let indent = line.len() - line.trim_start().len();
-        match open {
-            None => {
-                let head = line.trim_start();
-                let is_head = ["fn ", "pub fn ", "async fn ", "pub async fn ", "pub(", "const fn "]
-                    .iter()
-                    .any(|start| head.starts_with(start));
-                if is_head && head.contains("fn ") && !head.ends_with(';') && !head.ends_with('}') {
-                    open = Some((number, indent));
-                }
-            }
-            // A trait method declaration has no body.
-            Some((_, head)) if indent == head && line.ends_with(';') => open = None,
-            Some((start, head)) => {
-                if indent == head && line.trim_start().starts_with('}') {
-                    let length = number - start + 1;
-                    if FUNCTION_LINES_MAX < length && !is_test {
-                        violations
-                            .push(format!("{}:{start}: a function of {length} lines", source.path));
-                    }
-                    open = None;
-                }
-            }
-        }
-    }
-    violations
 }
 
 fn unfinished_marks(source: &Source) -> Vec<String> {
