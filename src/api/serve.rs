@@ -300,6 +300,7 @@ async fn await_replication_and_parse_call(
         if api.services.proposer.read_barrier(ReadConsistency::Lease).await.is_ok()
             && secret.is_some()
             && secret == api.options.initial_management
+            && !secret.is_some_and(|it| api.services.reader.load().is_initial_secret_used(it))
         {
             // The leader creates this token only after the election, when `/v1/status/leader`
             // already reports a leader.

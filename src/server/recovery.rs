@@ -91,7 +91,7 @@ pub(crate) fn read_recovered_cluster_id(data_dir: &Path) -> Option<u64> {
 
 /// Returns the commands that restore `catalog`, and take the lost servers' nodes out of DNS.
 fn plan_commands(catalog: &Catalog) -> io::Result<Vec<Command>> {
-    let mut commands = catalog.plan_restore("recovery", None)?;
+    let mut commands = catalog.plan_restore("recovery", None, false)?;
     for entry in catalog.nodes() {
         if entry.services.get(CONSUL_SERVICE).is_some_and(|service| service.is_leader_managed()) {
             commands.push(Command::Deregister(Deregistration::of_node(entry.node.name.clone())));

@@ -1,5 +1,4 @@
-//! Enforces rules on the source tree: imports between modules, file and function lengths, and
-//! unfinished work.
+//! Enforces rules on the source tree: imports between modules, comments, and unfinished work.
 //!
 //! Each rule reports all of its violations, and has a test that shows that it detects one.
 

@@ -107,6 +107,12 @@ impl TryFrom<String> for UuidText {
     }
 }
 
+impl From<uuid::Uuid> for UuidText {
+    fn from(uuid: uuid::Uuid) -> Self {
+        Self(Arc::from(uuid.to_string()))
+    }
+}
+
 impl From<UuidText> for String {
     fn from(uuid: UuidText) -> Self {
         uuid.as_str().to_owned()

@@ -34,7 +34,7 @@ mod machines;
 use lictor_base::model::cluster::member::Member;
 use lictor_base::model::name::Datacenter;
 
-pub use self::acl::{plan_expired_token_deletion, plan_initial_management_token};
+pub use self::acl::plan_expired_token_deletion;
 pub use self::autopilot::plan_initial_autopilot_config;
 pub use self::liveness::{
     Departure, LivenessJudge, LivenessPlan, LivenessTimeouts, NodeLiveness, NodeSources,

@@ -11,9 +11,8 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::cluster::autopilot::AutopilotConfig;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{Datacenter, NodeName};
-use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::principal::Principal;
 use lictor_base::model::time::GoDuration;
-use lictor_base::model::uuid_text::UuidText;
 use lictor_cluster::gossip::pause_after_pass;
 use lictor_cluster::leader::{self, Verdicts};
 use lictor_cluster::raft::RaftNode;
@@ -23,7 +22,6 @@ use lictor_state::catalog::state::NodeTable;
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::{Proposer, ReadConsistency};
 use lictor_state::publish::{TopicWaiter, ViewReader};
-use uuid::Uuid;
 
 use crate::clock;
 use crate::cluster::ClusterService;
@@ -38,8 +36,6 @@ pub(super) struct LeaderDuties {
     /// Initial autopilot settings for a new cluster.
     autopilot: AutopilotConfig,
     datacenter: Datacenter,
-    /// Secret of the initial management token, which the leader creates.
-    initial_management: Option<TokenSecret>,
 }
 
 impl LeaderTask for LeaderDuties {
@@ -92,7 +88,6 @@ impl LeaderDuties {
             liveness: Arc::clone(&cluster.liveness),
             autopilot: config.autopilot.clone(),
             datacenter: config.datacenter.clone(),
-            initial_management: config.acl.tokens.initial_management.clone(),
         }
     }
 
@@ -112,7 +107,7 @@ impl LeaderDuties {
         let known_for = self.members.uptime();
         let forgotten =
             leader::plan_orphaned_node_removal(&view, &members, &verdicts, known_for, clock::now());
-        let tokens = self.build_token_maintenance_commands(&view);
+        let tokens = leader::plan_expired_token_deletion(&view, clock::now());
         let stale_imports = commands_to_mark_imports_stale(&view);
         drop(view);
         let is_settled = commands.is_empty();
@@ -146,16 +141,6 @@ impl LeaderDuties {
                 log_member_change(&member, status);
             }
         }
-    }
-
-    /// Returns the commands that delete expired tokens and create the initial management token.
-    fn build_token_maintenance_commands(&self, view: &View) -> Vec<Command> {
-        let now = clock::now();
-        let accessor = UuidText::new(&Uuid::new_v4().to_string()).ok();
-        let initial = self.initial_management.as_ref().zip(accessor);
-        let initial = initial
-            .and_then(|(secret, id)| leader::plan_initial_management_token(view, secret, id, now));
-        leader::plan_expired_token_deletion(view, now).into_iter().chain(initial).collect()
     }
 }
 

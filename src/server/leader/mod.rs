@@ -10,6 +10,7 @@ mod autopilot;
 mod deadlines;
 mod duties;
 mod external_checks;
+mod initial_token;
 mod problems;
 mod server_duties;
 mod sessions;
@@ -68,7 +69,7 @@ pub(crate) fn spawn_tasks(
     raft: &RaftNode,
     tasks: &mut TaskGroup<'_>,
 ) {
-    let ClusterContext { config, catalog, .. } = context;
+    let ClusterContext { config, identity, catalog, .. } = context;
     let duties = server_duties::ServerDuties {
         raft: raft.clone(),
         reader: catalog.reader.clone(),
@@ -77,6 +78,15 @@ pub(crate) fn spawn_tasks(
         external: Arc::clone(&cluster.external),
     };
     tasks.spawn("duties of every server", || duties.run());
+    if config.acl.enabled {
+        let task = initial_token::InitialTokenTask {
+            raft: raft.clone(),
+            reader: catalog.reader.clone(),
+            node: identity.node.clone(),
+            secret: config.acl.tokens.initial_management.clone(),
+        };
+        tasks.spawn("initial management token", || task.run());
+    }
     // Each term gets a copy with its own number.
     let term = &LeaderTerm { number: 0, raft: raft.clone(), reader: catalog.reader.clone() };
     spawn(tasks, term, Arc::new(autopilot::AutopilotRunner::new(context, &cluster.lan_pool)));

@@ -46,13 +46,16 @@ pub(crate) async fn wait_until_ready(
         let initial_token = if config.server && config.acl.enabled { initial_token } else { None };
         let initial_token = initial_token.map(|secret| SecretHash::from_secret(secret.as_str()));
         let needs_machine = config.server && config.enrolment.is_enrolled;
+        // Beside other servers, the records of revocations may have to wait for an upgrade.
+        let needs_records = config.acl.enabled && catalog.is_only_voter();
         let is_known_to_leader = || {
             let view = reader.load();
             let entry = view.node(node.folded());
             entry.is_some_and(|entry| entry.serf_health().is_some() && !entry.is_marked_failed())
                 && (!reports_coordinates || view.node_coordinates(node.folded()).is_some())
                 && (!needs_machine || view.pki().machine(node).is_some())
-                && initial_token.is_none_or(|secret| view.acl_token_by_secret(secret).is_some())
+                && (!needs_records || view.table_revisions().records_revocations)
+                && initial_token.is_none_or(|secret| view.is_initial_secret_used(secret))
         };
         while !is_known_to_leader() {
             changed.changed().await;

@@ -156,6 +156,10 @@ impl SecretHash {
     pub fn from_secret(secret: &str) -> Self {
         Self(Sha256::digest(secret.as_bytes()).into())
     }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
 }
 
 impl fmt::Debug for SecretHash {
@@ -212,6 +216,11 @@ impl AclToken {
     #[must_use]
     pub fn is_initial_management(&self) -> bool {
         self.description == INITIAL_MANAGEMENT_DESCRIPTION
+    }
+
+    #[must_use]
+    pub fn is_expired(&self, now: Now) -> bool {
+        self.expires.is_some_and(|expires| expires <= now)
     }
 
     #[must_use]

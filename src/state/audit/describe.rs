@@ -92,6 +92,7 @@ pub(super) fn describe_command(catalog: &Catalog, command: &Command) -> Vec<Desc
         | Command::SessionDestroy(_)
         | Command::UpdateCoordinate(_)
         | Command::ReapTombstones(_)
+        | Command::AclRevocationsRecord(_)
         | Command::StagePart(_)
         | Command::DropStaged(_)
         | Command::DnsSettingsChanged(_)
@@ -110,7 +111,9 @@ pub(super) fn describe_edited_check(
     Some(on_node("update check", check.id.as_str(), node, service))
 }
 
-pub(super) fn describe_token(token: &AclToken) -> AuditCaller {
+/// Returns the name and the accessor ID of a token, without its secret.
+#[must_use]
+pub fn describe_token(token: &AclToken) -> AuditCaller {
     let secret = token.secret.as_str();
     let name = match if token.name.is_empty() { &token.description } else { &token.name } {
         _ if token.is_anonymous() => "anonymous".to_owned(),

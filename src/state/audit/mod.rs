@@ -29,7 +29,8 @@ use lictor_base::util::lock::lock;
 use lictor_base::util::rate::TokenBucket;
 use tokio::sync::Notify;
 
-use self::describe::{DescribedChange, describe_command, describe_edited_check, describe_token};
+pub use self::describe::describe_token;
+use self::describe::{DescribedChange, describe_command, describe_edited_check};
 use crate::acl::stored::SecretHash;
 use crate::acl::{Authorizer, TokenResolver};
 use crate::catalog::{Command, Reply};

@@ -29,6 +29,7 @@ impl Catalog {
         self.check_lock_invariants(&mut violations);
         self.check_prepared_query_invariants(&mut violations);
         self.check_acl_invariants(&mut violations);
+        self.check_revocation_invariants(&mut violations);
         self.pki.check_invariants(&mut violations);
         for key in self.tombstones.keys().filter(|key| self.kv.contains_key(*key)) {
             violations.push(format!("key {key:?} has an entry and a tombstone"));

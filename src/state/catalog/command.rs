@@ -27,7 +27,7 @@ use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::stored::AclToken;
+use crate::acl::stored::{AclToken, SecretHash};
 pub use crate::catalog::apply::Command;
 use crate::catalog::operation::TxnOperation;
 
@@ -281,6 +281,9 @@ pub struct CommitRestore {
     /// Whether the backup uses `failback = false`, and an operator must confirm its primaries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_failovers: bool,
+    /// Whether the backup's tokens are restored even if they were deleted in this cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revives_tokens: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -301,6 +304,14 @@ pub struct AclBootstrap {
     /// must be the revision of the previous bootstrap.
     #[serde(default)]
     pub after: Revision,
+}
+
+/// Payload of the command after which the cluster records the removal of tokens.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AclRevocationsRecord {
+    /// An initial management secret whose token exists or has existed.
+    #[serde(default)]
+    pub initial_secret: Option<SecretHash>,
 }
 
 /// Payload of the command that stores the token created by a login.

@@ -46,8 +46,10 @@ impl CommandLevel {
     /// Adds the grace of a starting primary's checks, aliases of maintenance, the maintenance of a
     /// departed primary, and whether a starting check has failed a run.
     pub const GRACE: Self = Self(11);
+    /// Adds the records of removed tokens and of initial management secrets.
+    pub const REVOCATIONS: Self = Self(12);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::GRACE;
+    pub const CURRENT: Self = Self::REVOCATIONS;
 }
 
 impl Command {
@@ -91,6 +93,7 @@ impl Command {
     fn level_without_registrations(&self) -> CommandLevel {
         match self {
             _ if legacy::is_extended_command(self) => CommandLevel::EXTENDED_FIELDS,
+            Self::AclRevocationsRecord(_) => CommandLevel::REVOCATIONS,
             Self::AuthoritySet(_)
             | Self::JoinTokenCreate(_)
             | Self::JoinTokenRevoke(_)

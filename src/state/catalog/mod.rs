@@ -79,6 +79,8 @@ mod legacy;
 
 mod acl;
 
+pub mod revocation;
+
 pub mod diff;
 mod edit;
 

@@ -32,6 +32,7 @@ use crate::catalog::failover::FailoverRecords;
 use crate::catalog::new_output::OutputChanges;
 use crate::catalog::pki::Pki;
 use crate::catalog::prepared::CompiledQuery;
+use crate::catalog::revocation::RevocationRecords;
 use crate::catalog::zones::DynamicZone;
 
 /// The entire replicated state.
@@ -85,6 +86,7 @@ pub struct Catalog {
     /// The primaries of those services, as version 0.10.0 stores them. Empty unless `failovers` is.
     pub(in crate::catalog) primaries: OrdMap<ServiceName, Arc<[Primary]>>,
     pub(in crate::catalog) acl: AclTables,
+    pub(in crate::catalog) revocations: RevocationRecords,
     pub(in crate::catalog) pki: Pki,
     /// Zones that accept dynamic updates, by apex.
     pub(in crate::catalog) zones: OrdMap<String, DynamicZone>,
@@ -132,6 +134,9 @@ pub struct TableRevisions {
     /// The revision at which ACLs were bootstrapped, or 0 if they have not been.
     #[serde(default)]
     pub acl_bootstrapped: Revision,
+    /// Whether the removal of a token leaves a record. It is set once all servers can store those.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub records_revocations: bool,
     /// The revision at which a backup was last restored. No blocking query returns a lower index.
     #[serde(default)]
     pub restored: Revision,

@@ -4,6 +4,7 @@
 //! which take effect only when a final command commits the restore.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -15,16 +16,22 @@ use lictor_base::model::limits::{
     SNAPSHOT_BODY_TIMEOUT, SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_STATE_BYTES_MAX,
 };
 use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::TokenSecret;
+use lictor_base::model::report::audit::AuditCaller;
 use lictor_base::model::time::parse_duration;
+use lictor_base::model::uuid_text::UuidText;
 use lictor_config::RULE_PARSER;
+use lictor_state::acl::stored::{AclToken, SecretHash};
+use lictor_state::audit::describe_token;
 use lictor_state::catalog::archive::{
-    self, Archive, ArchiveError, ArchiveProvenance, SkippedRecords,
+    self, Archive, ArchiveError, ArchiveMeta, ArchiveProvenance, SkippedRecords,
 };
 use lictor_state::catalog::chunk_reader::ChunkReader;
 use lictor_state::catalog::command::AbortRestore;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Command, Reply, View};
-use lictor_state::cluster::ProposeError;
+use lictor_state::catalog::revocation::TokenRestoreOptions;
+use lictor_state::catalog::{Catalog, Command, CommandLevel, Reply, View};
+use lictor_state::cluster::{ProposeError, ReadConsistency};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -54,8 +61,15 @@ pub(crate) async fn restore_snapshot(
     let _permit = api.snapshot_limiter.restores.try_acquire().map_err(|_| busy())?;
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let id = uuid::Uuid::new_v4().to_string();
-    let options =
-        RestoreOptions { id: id.clone(), grace, is_forced: call.params.is_enabled("force") };
+    let options = RestoreOptions {
+        id: id.clone(),
+        grace,
+        is_forced: call.params.is_enabled("force"),
+        revives_tokens: call.params.is_enabled("revive-tokens"),
+        caller: api.services.tokens.token_secret_for_principal(&call.principal),
+    };
+    // The live catalog decides which tokens the restore omits, so it must have every deletion.
+    api.services.proposer.read_barrier(ReadConsistency::Lease).await?;
     let task_api = api.clone();
     let decoder =
         tokio::task::spawn_blocking(move || decode_snapshot(&task_api, receiver, &options));
@@ -64,8 +78,14 @@ pub(crate) async fn restore_snapshot(
     // A failed upload also makes decoding fail, so report the upload error, which is the cause,
     // first.
     pumped?;
-    let ValidatedSnapshot { index, provenance, commands, has_check_settings, query_warnings } =
-        decoded?;
+    let ValidatedSnapshot {
+        index,
+        provenance,
+        commands,
+        has_check_settings,
+        query_warnings,
+        deleted_tokens,
+    } = decoded?;
     tracing::info!(index, parts = commands.len() - 1, "restoring a snapshot");
     let started = Instant::now();
     let node = call.origin_agent_node(&api.options);
@@ -88,6 +108,7 @@ pub(crate) async fn restore_snapshot(
     }
     let mut lines: Vec<String> =
         provenance.skipped.iter().map(|skipped| format!("Left out: {skipped}\n")).collect();
+    lines.extend(describe_deleted_tokens(&deleted_tokens));
     lines.extend(restored_global_tokens_warning(&api));
     let failovers = api.services.reader.load().failover_records();
     lines.extend(describe_lost_failovers(failovers.keys()).map(|line| line + "\n"));
@@ -125,10 +146,33 @@ fn restored_global_tokens_warning(api: &Api) -> Option<String> {
     })
 }
 
+/// Lists the tokens that the restore has omitted, and names the flag that brings them back.
+fn describe_deleted_tokens(tokens: &[Arc<AclToken>]) -> Option<String> {
+    if tokens.is_empty() {
+        return None;
+    }
+    let mut lines = vec![
+        "Left out: the following tokens, which were deleted in this cluster. To bring them back, \
+         repeat the restore with `-revive-tokens` (`?revive-tokens`)"
+            .to_owned(),
+    ];
+    for token in tokens.iter().take(DELETED_TOKENS_LISTED_MAX) {
+        let AuditCaller { name, accessor } = describe_token(token);
+        let accessor = accessor.as_ref().map_or("<hidden>", UuidText::as_str);
+        lines.push(format!("  {accessor} {name:?}"));
+    }
+    if tokens.len() > DELETED_TOKENS_LISTED_MAX {
+        lines.push(format!("  and {} more", tokens.len() - DELETED_TOKENS_LISTED_MAX));
+    }
+    Some(lines.join("\n") + "\n")
+}
+
 struct RestoreOptions {
     id: String,
     grace: Option<Duration>,
     is_forced: bool,
+    revives_tokens: bool,
+    caller: Option<TokenSecret>,
 }
 
 struct ValidatedSnapshot {
@@ -138,6 +182,8 @@ struct ValidatedSnapshot {
     commands: Vec<Command>,
     has_check_settings: bool,
     query_warnings: Vec<String>,
+    /// The tokens of the snapshot that stay deleted, oldest first.
+    deleted_tokens: Vec<Arc<AclToken>>,
 }
 
 /// Decodes and validates an uploaded snapshot, and serializes its catalog into chunks for Raft. The
@@ -164,14 +210,40 @@ fn decode_snapshot(
         });
         catalog.clear_pki();
     }
-    let commands = catalog.plan_restore(&options.id, options.grace);
+    let deleted_tokens = prepare_tokens(api, &mut catalog, &description, options);
+    let commands = catalog.plan_restore(&options.id, options.grace, options.revives_tokens);
     Ok(ValidatedSnapshot {
         index: description.index,
         provenance,
         commands: commands.map_err(ArchiveError::Io).map_err(refused)?,
         has_check_settings: catalog.has_check_settings(),
         query_warnings: catalog.describe_unusable_queries(),
+        deleted_tokens,
     })
+}
+
+/// Adds the caller's token to the snapshot's catalog, and removes the tokens that were deleted in
+/// this cluster. Returns those with the oldest first, because short-lived tokens matter least.
+fn prepare_tokens(
+    api: &Api,
+    catalog: &mut Catalog,
+    meta: &ArchiveMeta,
+    options: &RestoreOptions,
+) -> Vec<Arc<AclToken>> {
+    let cluster_id = api.services.backend.recovery_settings().map(|it| it.cluster_id);
+    let options = TokenRestoreOptions {
+        caller: options.caller.as_ref().map(|it| SecretHash::from_secret(it.as_str())),
+        is_own_backup: cluster_id.is_some() && meta.cluster_id() == cluster_id,
+        revives_tokens: options.revives_tokens,
+    };
+    let live = api.services.reader.load_full();
+    let mut deleted =
+        catalog.prepare_tokens_for_restore(&live, options, &|| uuid::Uuid::new_v4().into());
+    if api.services.proposer.command_level() < CommandLevel::REVOCATIONS {
+        catalog.clear_revocation_records();
+    }
+    deleted.sort_by_key(|token| token.create_revision);
+    deleted
 }
 
 /// Sends the request body to the decoder in chunks, until the body ends or the decoder stops
@@ -247,3 +319,5 @@ const BUFFERED_CHUNKS_MAX: usize = 4;
 
 /// The node stays unregistered if the snapshot has reserved its name for another machine.
 const NODE_REGISTRATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+const DELETED_TOKENS_LISTED_MAX: usize = 100;

@@ -50,8 +50,10 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     let members = raft_servers_to_json(&api, &cluster, &view).into_iter().map(|server| {
         ArchivedServer { suffrage: u8::from(!server.voter), id: server.id, address: server.address }
     });
+    let settings = api.services.backend.recovery_settings();
     let description = ArchiveMeta {
-        recovery: if has_recovery { api.services.backend.recovery_settings() } else { None },
+        cluster: settings.as_ref().map(|it| it.cluster_id),
+        recovery: settings.filter(|_| has_recovery),
         ..ArchiveMeta::new(view.revision().0, cluster.term, now.0, members.collect())
     };
     let index = QueryMeta {

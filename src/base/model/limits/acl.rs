@@ -34,3 +34,7 @@ pub const JOIN_TOKEN_TTL_MIN: Duration = Duration::from_secs(1);
 
 /// Maximum number of service names and prefixes in one join token.
 pub const JOIN_TOKEN_SERVICES_MAX: usize = 64;
+
+/// Maximum number of removed tokens that the cluster remembers for restores. The oldest records are
+/// dropped first.
+pub const REMOVED_TOKENS_MAX: usize = 20_000;

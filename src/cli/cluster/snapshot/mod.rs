@@ -91,6 +91,9 @@ pub(crate) struct RestoreOptions {
     /// data written since the last restore
     #[arg(long)]
     force: bool,
+    /// Also restores the tokens that were deleted in this cluster
+    #[arg(long)]
+    revive_tokens: bool,
     /// How long restored nodes wait for their agents; 1h by default
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     grace: Option<Duration>,
@@ -205,6 +208,7 @@ pub(crate) fn upload_snapshot(
 ) -> Result<(), CliError> {
     let mut request = ApiRequest::put("Error restoring snapshot", "/v1/snapshot", vec![]);
     request.query.extend(options.force.then_some(("force", None)));
+    request.query.extend(options.revive_tokens.then_some(("revive-tokens", None)));
     request.query.extend(options.grace.map(|time| ("grace", Some(GoDuration(time).to_string()))));
     let skipped = client.upload(&request, snapshot)?;
     String::from_utf8_lossy(&skipped).lines().for_each(|line| output.print_diagnostic(line));

@@ -359,6 +359,7 @@ fn restore_catalog(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalo
             keeps_check_history: false,
             keeps_check_settings: false,
             has_failovers: false,
+            revives_tokens: false,
         }),
     ] {
         let revision = Revision(catalog.table_revisions().applied.0 + 1);

@@ -85,7 +85,7 @@ impl RaftNode {
         inner.contact.reset_leader_commit_index();
         let (network, publisher) = (inner.network.clone(), Arc::clone(&inner.publisher));
         let timing = self.consensus().timing;
-        let consensus = Consensus::start(storage, network, publisher, timing).await?;
+        let consensus = Box::pin(Consensus::start(storage, network, publisher, timing)).await?;
         inner.consensus.store(Arc::new(consensus));
         initialize_and_enable_elections(self).await
     }

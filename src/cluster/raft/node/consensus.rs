@@ -138,7 +138,7 @@ impl Consensus {
             state,
             mirror_writer,
         };
-        Self::start(storage, network, publisher, timing).await
+        Box::pin(Self::start(storage, network, publisher, timing)).await
     }
 
     /// Waits until openraft has stopped and its state machine has finished applying entries.

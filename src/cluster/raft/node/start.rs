@@ -173,7 +173,8 @@ pub(in crate::raft) async fn start_with_storage(
     let timing_min = RaftTiming::new(options.multiplier_min);
     let mut stored_age = std::mem::take(&mut storage.stored_age);
     let running =
-        Consensus::start(storage, network.clone(), Arc::clone(&publisher), timing_min).await?;
+        Box::pin(Consensus::start(storage, network.clone(), Arc::clone(&publisher), timing_min))
+            .await?;
     let local_node = PeerNode { name: options.node, address: options.address };
     let bootstrapper = ClusterBootstrapper::new(local_node.clone(), network.clone());
     let data_path = data_dir.as_ref().map(|dir| dir.path().to_owned());

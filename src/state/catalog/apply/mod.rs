@@ -59,9 +59,9 @@ use crate::acl::auth_method::{AuthMethod, BindingRule};
 use crate::acl::stored::{AclPolicy, AclRole, AclToken};
 use crate::catalog::apply::acl::auth_method;
 use crate::catalog::command::{
-    AbortRestore, AclBootstrap, AclDelete, AclLogin, AuthMethodDelete, CommitRestore,
-    CoordinateUpdate, Deregistration, Enrolment, FailoverUpdate, JoinTokenRevoke, KvDelete,
-    KvDeleteTree, KvLock, KvSet, MachineRemove, MaintenanceEnd, MaintenanceStart,
+    AbortRestore, AclBootstrap, AclDelete, AclLogin, AclRevocationsRecord, AuthMethodDelete,
+    CommitRestore, CoordinateUpdate, Deregistration, Enrolment, FailoverUpdate, JoinTokenRevoke,
+    KvDelete, KvDeleteTree, KvLock, KvSet, MachineRemove, MaintenanceEnd, MaintenanceStart,
     PreparedQueryDelete, ReapTombstones, Registration, SessionDestroy, StageRestorePart,
     Transaction,
 };
@@ -252,6 +252,12 @@ commands! {
         handler: acl::delete_token(&it.id),
         metrics: fsm_metric_names("consul.fsm.acl.token", "delete"),
         description: "delete a token",
+    }
+    /// Starts to record the removal of tokens, and records an initial management secret as created.
+    AclRevocationsRecord(AclRevocationsRecord) {
+        handler: acl::record_revocations(it),
+        metrics: None,
+        description: "record revoked tokens",
     }
     /// Creates or updates a policy.
     AclPolicySet(Box<AclPolicy>) {

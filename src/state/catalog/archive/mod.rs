@@ -65,6 +65,10 @@ pub struct ArchiveMeta {
     pub configuration_index: u64,
     /// The size of `state.bin`, in bytes.
     pub size: u64,
+    /// The ID of the cluster that took the snapshot. Use [`Self::cluster_id`], which also covers the
+    /// backups of 0.19.0 and earlier.
+    #[serde(rename = "LictorClusterID", default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<u64>,
     /// Only a backup has this field. Consul and older versions ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoverySettings>,
@@ -114,8 +118,15 @@ impl ArchiveMeta {
             configuration: ArchivedRaftConfig { servers },
             configuration_index: 1,
             size: 0,
+            cluster: None,
             recovery: None,
         }
+    }
+
+    /// Returns the ID of the cluster that took the snapshot, if the file has it.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<u64> {
+        self.cluster.or_else(|| Some(self.recovery.as_ref()?.cluster_id))
     }
 
     /// Returns the time at which the snapshot was taken, if its ID has the usual form.

@@ -45,6 +45,7 @@ impl Command {
             | Self::ReapTombstones(_)
             | Self::UpdateCoordinate(_)
             | Self::AutopilotSet(_)
+            | Self::AclRevocationsRecord(_)
             | Self::StagePart(_)
             | Self::DropStaged(_)
             | Self::ZoneUpdate(_)

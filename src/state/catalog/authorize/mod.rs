@@ -134,6 +134,7 @@ impl WriteAuthorizer {
             // than a token.
             Command::AclBootstrap(_)
             | Command::AclLogin(_)
+            | Command::AclRevocationsRecord(_)
             | Command::Enrol(_)
             | Command::ZoneUpdate(_)
             | Command::DnsSettingsChanged(_)

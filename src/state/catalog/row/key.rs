@@ -8,6 +8,8 @@ use lictor_base::model::session::SessionId;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_base::model::zone_update::UpdateReceipt;
 
+use crate::acl::stored::SecretHash;
+
 /// Builds a row key from the table's prefix byte and `parts`, separating the parts with zero bytes.
 pub(super) fn join(table: u8, parts: &[&dyn RowKeyPart]) -> Vec<u8> {
     let mut bytes = vec![table];
@@ -38,7 +40,7 @@ macro_rules! key_parts {
 key_parts! {
     NodeName, ServiceId, ServiceName, CheckId => folded;
     UuidText, PreparedQueryId => as_str;
-    KvKey, String => as_bytes;
+    KvKey, String, SecretHash => as_bytes;
     SessionId, Digest => to_string;
     u32 => to_be_bytes;
 }

@@ -129,6 +129,7 @@ impl Catalog {
         let count = self.kv.len()
             + self.tombstones.len()
             + self.sessions.len()
+            + self.revocations.row_count()
             + self.update_receipts.len();
         let zones =
             self.zones.values().map(|zone| zone.rdata_bytes + ROW_FIELDS_BYTES * zone.record_count);

@@ -26,6 +26,7 @@ use lictor_base::model::uuid_text::UuidText;
 use lictor_base::model::zone_update::{UpdateReceipt, ZoneRecord};
 use serde::{Deserialize, Serialize};
 
+use crate::acl::stored::SecretHash;
 use crate::catalog::command::StageRestorePart;
 use crate::catalog::coordinates::NodeCoordinates;
 use crate::catalog::row::key::{KV_TABLE, STAGED_TABLE, TOMBSTONE_TABLE, join};
@@ -280,6 +281,21 @@ tables! {
         keys: catalog.failovers.keys().cloned().map(RowKey::Failover),
         value: (service.folded(), catalog.failovers.get(service)?),
         load: |(service, record)| catalog.failovers.insert(service, record),
+    }
+    RemovedToken(secret: SecretHash) {
+        prefix: b'b',
+        label: Some("removed tokens"),
+        keys: catalog.revocations.removals.keys().copied().map(RowKey::RemovedToken),
+        value: catalog.revocations.removals.get_key_value(secret)?,
+        load: |(secret, removal)| catalog.revocations.put(secret, removal),
+    }
+    /// An initial management secret that has had a token.
+    InitialSecret(secret: SecretHash) {
+        prefix: b'c',
+        label: None,
+        keys: catalog.revocations.initial_secrets.iter().copied().map(RowKey::InitialSecret),
+        value: catalog.has_initial_secret(*secret).then_some(secret)?,
+        load: |secret| catalog.revocations.initial_secrets.insert(secret),
     }
 }
 

@@ -8,8 +8,9 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::stored::{AclPolicy, AclRole, AclToken, SecretHash};
-use crate::catalog::command::AclBootstrap;
+use crate::catalog::command::{AclBootstrap, AclRevocationsRecord};
 use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
+use crate::catalog::revocation::{RemovalCause, TokenRemoval};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
@@ -20,7 +21,8 @@ pub(super) fn put_token(
     token: &AclToken,
     changes: &mut Changes,
 ) -> Reply {
-    let owner = catalog.acl_token_by_secret(SecretHash::from_secret(token.secret.as_str()));
+    let secret = SecretHash::from_secret(token.secret.as_str());
+    let owner = catalog.acl_token_by_secret(secret);
     if owner.is_some_and(|owner| owner.accessor != token.accessor) {
         return Reply::Rejected(Rejection::AclSecretTaken);
     }
@@ -35,6 +37,9 @@ pub(super) fn put_token(
     token.roles.retain(|id| catalog.acl.roles.contains_key(id));
     catalog.put_acl_token(&Arc::new(token.clone()));
     record_acl_change(catalog, revision, RowKey::AclToken(token.accessor), changes);
+    if catalog.revocations.forget(secret) {
+        changes.rows.insert(RowKey::RemovedToken(secret));
+    }
     Reply::Done(revision)
 }
 
@@ -63,10 +68,34 @@ pub(super) fn delete_token(
     accessor: &UuidText,
     changes: &mut Changes,
 ) -> Reply {
-    if catalog.acl.tokens.contains_key(accessor) {
-        catalog.remove_acl_token(accessor);
-        record_acl_change(catalog, revision, RowKey::AclToken(accessor.clone()), changes);
+    let Some(token) = catalog.acl.tokens.get(accessor).cloned() else {
+        return Reply::Done(revision);
+    };
+    catalog.remove_acl_token(accessor);
+    record_acl_change(catalog, revision, RowKey::AclToken(accessor.clone()), changes);
+    // A restore cannot make an expired token valid.
+    if catalog.tables.records_revocations && !token.is_expired(catalog.tables.clock) {
+        let secret = SecretHash::from_secret(token.secret.as_str());
+        catalog.revocations.put(secret, TokenRemoval { revision, cause: RemovalCause::Deletion });
+        changes.rows.insert(RowKey::RemovedToken(secret));
+        changes.rows.extend(catalog.revocations.trim().into_iter().map(RowKey::RemovedToken));
     }
+    Reply::Done(revision)
+}
+
+pub(super) fn record_revocations(
+    catalog: &mut Catalog,
+    revision: Revision,
+    record: &AclRevocationsRecord,
+    changes: &mut Changes,
+) -> Reply {
+    catalog.tables.records_revocations = true;
+    if let Some(secret) = record.initial_secret {
+        catalog.revocations.initial_secrets.insert(secret);
+        changes.rows.insert(RowKey::InitialSecret(secret));
+    }
+    // No permission has changed, so `tables.acl` stays. The other servers wait for this command.
+    changes.topics.insert(Topic::Acl);
     Reply::Done(revision)
 }
 

@@ -24,7 +24,7 @@ pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
                 saved = catalog.clone();
                 Vec::new()
             }
-            "restore" => saved.plan_restore("r", None).unwrap(),
+            "restore" => saved.plan_restore("r", None, false).unwrap(),
             "take-over" => (catalog.departed_primaries())
                 .map(|(name, since, _)| FailoverAction::TakeOver(name.clone(), since).into())
                 .collect(),

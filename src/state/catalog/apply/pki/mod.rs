@@ -168,6 +168,7 @@ pub(super) fn retain_live_pki(restored: &mut Catalog, live: &Catalog) {
         token.policies.retain(|id| restored.acl_policy(id).is_some());
         token.roles.retain(|id| restored.acl_role(id).is_some());
         restored.put_acl_token(&Arc::new(token));
+        restored.revocations.forget(secret);
     }
 }
 

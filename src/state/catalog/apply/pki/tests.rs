@@ -282,6 +282,7 @@ fn restore_with_pki_is_not_sent_to_older_servers() {
         keeps_check_history: true,
         keeps_check_settings: false,
         has_failovers: false,
+        revives_tokens: false,
         ..restore
     };
     let command = Command::Restore(restore);

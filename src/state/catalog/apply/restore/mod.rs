@@ -41,7 +41,7 @@ pub(super) fn store_uploaded_backup_chunk(
 }
 
 /// Replaces the entire catalog with the backup whose chunks have been uploaded. An existing
-/// cluster CA, its machines and newer failovers are retained.
+/// cluster CA, its machines, newer failovers and the records of removed tokens are retained.
 ///
 /// The new revision is higher than that of both the old catalog and the backup. A blocking query
 /// therefore sees its index increase, whether it got that index from this cluster or from the one
@@ -80,6 +80,9 @@ pub(super) fn restore(
     let dns_serial = catalog.tables.dns_serial.max(restored.tables.dns_serial);
     let live = std::mem::replace(catalog, restored);
     pki::retain_live_pki(catalog, &live);
+    if live.tables.records_revocations {
+        catalog.merge_revocation_records(&live, revision, restore.revives_tokens);
+    }
     catalog.staged = None;
     clear_unsupported_check_fields(catalog, restore);
     catalog.tables = TableRevisions {
@@ -98,6 +101,7 @@ pub(super) fn restore(
         coordinates: revision,
         acl: revision,
         acl_bootstrapped,
+        records_revocations: live.tables.records_revocations,
         restored: revision,
         restored_at: now,
         restored_grace: restore.grace,
@@ -162,11 +166,16 @@ fn discard_uploaded_backup_chunks(catalog: &mut Catalog, changes: &mut Changes) 
 
 impl Catalog {
     /// Returns the commands that replace a cluster's catalog with this one. They must be proposed
-    /// in order. `id` must be unique, and `grace` becomes [`CommitRestore::grace`].
+    /// in order. `id` must be unique. The other arguments become fields of [`CommitRestore`].
     ///
     /// # Errors
     /// Returns an error if the catalog cannot be encoded.
-    pub fn plan_restore(&self, id: &str, grace: Option<Duration>) -> io::Result<Vec<Command>> {
+    pub fn plan_restore(
+        &self,
+        id: &str,
+        grace: Option<Duration>,
+        revives_tokens: bool,
+    ) -> io::Result<Vec<Command>> {
         let (mut backup, mut commands) = (BackupEncoder::new(self), Vec::new());
         let mut number = 0;
         loop {
@@ -187,6 +196,7 @@ impl Catalog {
             keeps_check_history: true,
             keeps_check_settings: true,
             has_failovers: !self.failover_records().is_empty(),
+            revives_tokens,
         }));
         Ok(commands)
     }
@@ -221,6 +231,7 @@ impl Catalog {
                     .find_map(|it| it.startup_deadline())
                     .map(|_| CommandLevel::GRACE),
             )
+            .chain((self.revocations.row_count() > 0).then_some(CommandLevel::REVOCATIONS))
             .max()
             .filter(|level| CommandLevel::SELECTION < *level)
     }
