@@ -83,7 +83,6 @@ pub(crate) fn check(id: &str, probe: Probe) -> CheckDefinition {
         output_bytes_max: None,
         deregister_after: None,
         token: String::new(),
-        unverified_token: String::new(),
     }
 }
 

@@ -129,7 +129,6 @@ impl Agent {
         let remote_jobs = RemoteJobRunner::new(
             Arc::clone(&options),
             Arc::clone(&proposer),
-            Arc::clone(&tokens),
             stop.clone(),
             tasks.clone(),
         );
@@ -359,6 +358,14 @@ impl Agent {
     /// Returns an error, and applies nothing, if any definition is rejected.
     pub async fn reload(&self, files: FileDefinitions) -> Result<(), AgentError> {
         self.execute_and_await_sync(AgentAction::Reload(Box::new(files))).await
+    }
+
+    /// Replaces the token of the services from files and containers that have none of their own.
+    ///
+    /// # Errors
+    /// Returns an error if the agent is shutting down.
+    pub async fn set_service_token(&self, secret: &str) -> Result<(), AgentError> {
+        self.execute_and_await_sync(AgentAction::SetServiceToken(secret.to_owned())).await
     }
 
     /// Registers the node's new addresses, and those of the `services` in the configuration files.

@@ -198,7 +198,10 @@ pub struct FileDefinitions {
     pub services: Vec<ServiceDefinition>,
     /// Checks that are defined outside a service definition.
     pub checks: Vec<CheckDefinition>,
-    /// The ACL token that registers the services of containers; empty to use the agent's token.
+    /// The ACL token for services from files and containers that have none; empty to use the
+    /// agent's token.
+    pub service_token: String,
+    /// The ACL token that registers the services of containers; empty to use `service_token`.
     pub container_token: String,
     pub node_meta: Meta,
     pub discard_check_output: bool,
@@ -295,9 +298,21 @@ pub struct LocalView {
     /// Replaces `AgentOptions::node_info` after the node has moved to another address.
     moved_node_info: Option<Arc<NodeAttributes>>,
     discard_check_output: bool,
+    /// See [`FileDefinitions::service_token`].
+    service_token: String,
 }
 
 impl LocalView {
+    /// Returns the secret with which a service is registered, or an empty string if it has none.
+    #[must_use]
+    pub fn token_of<'a>(&'a self, service: &'a LocalService) -> &'a str {
+        if service.definition.token.is_empty() && service.origin != DefinitionSource::Http {
+            &self.service_token
+        } else {
+            &service.definition.token
+        }
+    }
+
     fn awaits_address(&self, options: &AgentOptions) -> bool {
         options.awaits_address && self.moved_node_info.is_none()
     }
@@ -321,6 +336,7 @@ impl LocalView {
         self.services.ptr_eq(&other.services)
             && self.cluster_maintenance == other.cluster_maintenance
             && self.node_meta == other.node_meta
+            && self.service_token == other.service_token
             && self.moved_node_info == other.moved_node_info
             && (self.checks.diff(&other.checks)).all(
                 |it| matches!(it, DiffItem::Update { old, new } if is_same_state(old.1, new.1)),

@@ -383,7 +383,6 @@ fn build_test_api(
         discovery_stale_max: None,
         coordinates_enabled: true,
         logs_missing_rules: false,
-        acl_default_policy: DefaultPolicy::Allow,
         acl_down_policy: DownPolicy::ExtendCache,
         initial_management: None,
         prometheus_enabled: true,

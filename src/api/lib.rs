@@ -374,7 +374,6 @@ pub struct ApiOptions {
     /// (`acl.log_missing_rules`).
     pub logs_missing_rules: bool,
     /// The decision if no ACL rule matches. `Allow` if ACLs are disabled.
-    pub acl_default_policy: DefaultPolicy,
     pub acl_down_policy: DownPolicy,
     /// The hash of `acl.tokens.initial_management`, if this is a server that has the setting.
     pub initial_management: Option<SecretHash>,

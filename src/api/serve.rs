@@ -149,7 +149,8 @@ pub(crate) fn serve_request(
         }
         translate::add_translate_addresses_header(&api, &mut response);
         add_unavailability_hint(&api, &mut response);
-        let default_policy = HeaderValue::from_static(api.options.acl_default_policy.as_str());
+        let default_policy =
+            HeaderValue::from_static(api.services.tokens.default_policy().as_str());
         response.headers_mut().insert(DEFAULT_ACL_POLICY, default_policy);
         for (name, value) in &rules.response_headers {
             response.headers_mut().insert(name.clone(), value.clone());
@@ -330,11 +331,6 @@ async fn resolve_token_and_parse_call(
     head: &Parts,
     caller: HttpCaller,
 ) -> Result<ApiCall, ApiError> {
-    let fallback = caller.agent.as_ref().and_then(|agent| agent.fallback_principal());
-    if let Some(lookup) = fallback.and_then(|it| api.services.tokens.fetch_token(&it)) {
-        // If the lookup fails, the request is anonymous.
-        let _ = lookup.await;
-    }
     if !path_ignores_invalid_token(head.uri.path())
         && let Some(lookup) = api.services.tokens.fetch_token(&principal_from_head(head))
     {
@@ -440,10 +436,7 @@ fn server_relay_for_request<'a>(
             .is_some_and(|name| require_local_datacenter(&name, &api.options).is_err())
     };
     let needs_server = !route.is_served_by_every_agent() || route.server_alias().is_some();
-    // The agents that receive an event trust its sender to have authorized it.
-    let is_unauthorized_event =
-        || route.path == "/v1/event/fire/" && api.services.tokens.has_denying_servers();
-    (needs_server || is_unauthorized_event() || is_remote_dc()).then_some(servers)
+    (needs_server || is_remote_dc()).then_some(servers)
 }
 
 /// Returns the value of `?dc`, if the route supports it.

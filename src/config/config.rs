@@ -295,13 +295,19 @@ impl Config {
         }
     }
 
-    /// Returns the primary datacenter if ACLs are enabled and it is not the local datacenter.
+    /// Returns whether this agent uses the ACL settings of its servers while they deny by default.
+    #[must_use]
+    pub fn may_adopt_acls(&self) -> bool {
+        !(self.server || (self.acl.enabled && self.acl.is_default_policy_set))
+    }
+
+    /// Returns the primary datacenter if this agent may use ACLs and it is not the local datacenter.
     #[must_use]
     pub fn remote_primary_datacenter(&self) -> Option<&Datacenter> {
         self.acl
             .primary_datacenter
             .as_ref()
-            .filter(|name| self.acl.enabled && **name != self.datacenter)
+            .filter(|name| (self.acl.enabled || self.may_adopt_acls()) && **name != self.datacenter)
     }
 
     /// Returns the bind addresses for DNS.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use lictor_base::model::locality::Locality;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Priority;
-use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::principal::TokenSecret;
 
 use crate::build::report_error_at_key;
 use crate::config::Config;
@@ -29,8 +29,9 @@ pub struct KubernetesConfig {
     pub server: Option<String>,
     pub ca_file: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
-    /// Determines the service names that the cluster may claim.
-    pub principal: Principal,
+    /// Determines the service names that the cluster may claim. `None` selects the agent's token
+    /// for services from files.
+    pub acl_token: Option<TokenSecret>,
     pub sync_all: bool,
     /// Empty for all namespaces.
     pub namespaces: Vec<String>,
@@ -95,13 +96,12 @@ fn read_cluster(
         None => default.iter().map(ToString::to_string).collect(),
     };
     let priority = read::get_integer_in_range(diagnostics, block, "priority", 0..=u16::MAX.into());
-    let default_token = config.acl.tokens.file_services.as_ref().map(TokenSecret::as_str);
     KubernetesConfig {
         node,
         ca_file: file("ca_file", "ca.crt"),
         token_file: file("token_file", "token"),
         server,
-        principal: Principal::from_secret(text("acl_token").or(default_token)),
+        acl_token: text("acl_token").map(TokenSecret::new),
         sync_all: read::get_bool(block, "sync_all").unwrap_or(false),
         namespaces: list("namespaces", &[]),
         exclude_namespaces: list("exclude_namespaces", &["kube-system", "kube-public"]),

@@ -37,7 +37,7 @@ use crate::host::Host;
 use crate::relay::ServerRelay;
 use crate::start::settings::{self, AgentIdentity};
 use crate::tokens::{
-    AgentTokenStore, CatalogTokenResolver, FallbackTokens, SecondaryTokenResolver,
+    AclFollower, AgentTokenStore, CatalogTokenResolver, DenyRecord, SecondaryTokenResolver,
 };
 use crate::{ServerError, clock};
 
@@ -85,8 +85,7 @@ pub(crate) struct RemoteCatalog {
     /// that it belongs to, and ignores live servers in the gossip pool that are not part of that
     /// cluster.
     foreign_servers: Arc<ArcSwapOption<AgentProblem>>,
-    /// `None` if this agent has ACLs.
-    fallback_tokens: Option<Arc<FallbackTokens>>,
+    acls: AclFollower,
     /// Keeps the data directory locked while the agent runs.
     _data_dir_lock: Option<DataDir>,
 }
@@ -126,6 +125,9 @@ impl CatalogAccess {
         let options =
             settings::build_raft_options(config, identity, data_dir, rpc, Arc::clone(&resolver));
         let raft = host.start_raft(options, publisher).await?;
+        if let Some(dir) = &config.data_dir {
+            DenyRecord::store(tokens.settings().deny_record(), dir);
+        }
         let proposer = Arc::new(raft.clone());
         let diagnostics = ClusterDiagnostics::new(
             config,
@@ -161,6 +163,7 @@ impl CatalogAccess {
     ) -> Self {
         let seed = new_rng().u64(..);
         let (tokens, dialer) = (AgentTokenStore::open(config), rpc.dialer.clone());
+        let acls = AclFollower::start(config, tokens.clone());
         let (route, peers) = (ServerRoute::new(seed), Arc::<ArcSwap<Vec<RaftPeer>>>::default());
         let options = CatalogCacheOptions {
             pinned: vec![ExcerptKey::Node(identity.node.clone())],
@@ -183,19 +186,14 @@ impl CatalogAccess {
             RpcMethod::SubscribePrimary,
         );
         let shared_peers = Arc::clone(&peers);
-        let mut servers = RemoteProposer::new(
+        let own_tokens = tokens.clone();
+        let servers = RemoteProposer::new(
             cache.clone(),
             identity.node.clone(),
             move || shared_peers.load().to_vec(),
             config.settings.leader_hold,
-        );
-        let fallback_tokens =
-            (!config.acl.enabled).then(|| Arc::new(FallbackTokens::new(tokens.clone())));
-        if config.acl.enabled {
-            let tokens = tokens.clone();
-            servers =
-                servers.with_principal_mapper(move |it| tokens.principal_with_agent_token(it));
-        }
+        )
+        .with_principal_mapper(move |it| own_tokens.principal_with_agent_token(it));
         let reader = cache.reader();
         let sources = TokenSources {
             reader: &reader,
@@ -203,14 +201,13 @@ impl CatalogAccess {
             primary_cache: primary_cache.as_ref(),
         };
         let (resolver, missing) = sources.build_resolver(config, &identity.node, &tokens);
-        let resolver = fallback_tokens.clone().map_or(resolver, |it| it);
         let backend = CatalogBackend::Remote(RemoteCatalog {
             cache,
             route,
             primary_route,
             peers,
             foreign_servers: Arc::default(),
-            fallback_tokens,
+            acls,
             _data_dir_lock: data_dir,
         });
         let proposer = Arc::new(servers);
@@ -329,8 +326,11 @@ impl RemoteCatalog {
 
     /// Routes RPCs to the servers of the cluster that this agent belongs to, and records whether other
     /// servers in the gossip pool are ignored.
-    fn update_server_list(&self, binding: &ClusterBinding, members: &[Member]) {
+    fn update_server_list(&mut self, binding: &ClusterBinding, members: &[Member]) {
         if let Some(peers) = binding.select_servers_for_rpc(members) {
+            let is_peer = |member: &&Member| peers.iter().any(|peer| peer.node == member.name);
+            let tags: Vec<_> = members.iter().filter(is_peer).map(|it| &*it.tags).collect();
+            self.acls.follow(&tags);
             let addresses: Vec<SocketAddr> = peers.iter().map(|peer| peer.address).collect();
             self.peers.store(Arc::new(peers));
             self.route.set_servers(&addresses);
@@ -354,19 +354,18 @@ impl RemoteCatalog {
         self.foreign_servers.store(problem.map(Arc::new));
     }
 
-    async fn keep_server_list_updated(self, mut members: PoolHandle) {
+    async fn keep_server_list_updated(mut self, mut members: PoolHandle) {
         let mut rebalance = tokio::time::interval(REBALANCE_INTERVAL);
         rebalance.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut binding = ClusterBinding::new(self.cache.cluster());
         loop {
             let (list, now) = (members.members(), clock::now());
             binding.update_from_members(&list, now);
-            self.fallback_tokens.iter().for_each(|it| it.update_from_members(&list));
             self.update_server_list(&binding, &list);
             members.needs_diagnosis.notify_one();
-            members
-                .set_tags([(ClusterTag::KEY, binding.cluster_gossip_tag().to_tag_value())])
-                .await;
+            let cluster = (ClusterTag::KEY, binding.cluster_gossip_tag().to_tag_value());
+            let [acls, acls_allow] = self.acls.settings().tags();
+            members.set_tags([cluster, acls, acls_allow]).await;
             let wait = binding.cluster_switch_deadline().map(|deadline| deadline.since(now));
             tokio::select! {
                 biased;
@@ -395,7 +394,7 @@ impl TokenSources<'_> {
         tokens: &AgentTokenStore,
     ) -> (Arc<dyn TokenResolver>, MissingRules) {
         let missing = MissingRules::default();
-        if !config.acl.enabled {
+        if !config.acl.enabled && !config.may_adopt_acls() {
             return (Arc::new(AclsDisabled), missing);
         }
         let build = |reader, cache: Option<&CatalogCache>| {
@@ -427,10 +426,10 @@ fn build_primary_dc_token_cache(
 }
 
 fn describe_own_tokens(config: &Config, tokens: &AgentTokenStore) -> OwnTokens {
-    let (tokens, has_dns_token) = (tokens.clone(), !config.acl.dns_reads_all);
+    let tokens = tokens.clone();
     OwnTokens {
-        list: Box::new(move || tokens.hash_agent_and_dns_tokens(has_dns_token)),
-        are_required: config.acl.enabled && config.remote_primary_datacenter().is_none(),
+        list: Box::new(move || tokens.hash_agent_and_dns_tokens()),
+        are_required: config.remote_primary_datacenter().is_none(),
     }
 }
 

@@ -110,6 +110,7 @@ use crate::running::AgentSignals;
 use crate::running::config_watcher::ConfigWatcher;
 pub use crate::start::takeover::describe_pending_import;
 pub use crate::telemetry::panics::install_panic_hook;
+pub use crate::tokens::AclSettingsError;
 
 /// Runs an agent until it is stopped.
 ///
@@ -195,6 +196,9 @@ pub enum ServerError {
          make that readable by this user, or omit the setting on a new machine"
     )]
     Takeover(String),
+    /// The ACL settings of a server would open its data by accident.
+    #[error(transparent)]
+    AclSettings(#[from] AclSettingsError),
     /// The Tokio runtime or the signal handlers cannot be set up.
     #[error("the runtime cannot start")]
     Runtime(#[source] io::Error),

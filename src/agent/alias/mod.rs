@@ -164,7 +164,7 @@ pub(crate) fn collect_aliased_remote_nodes(
 fn token_secret<'a>(local: &'a LocalView, check: &'a LocalCheck) -> &'a str {
     let definition = &check.definition;
     match definition.service_id.as_ref().and_then(|id| local.services.get(id)) {
-        Some(service) if definition.token.is_empty() => &service.definition.token,
+        Some(service) if definition.token.is_empty() => local.token_of(service),
         _ => &definition.token,
     }
 }

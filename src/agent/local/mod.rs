@@ -143,7 +143,6 @@ pub(crate) fn build_agent_owned_check(
         output_bytes_max: None,
         deregister_after: None,
         token: String::new(),
-        unverified_token: String::new(),
     }
 }
 
@@ -292,6 +291,7 @@ pub(crate) fn apply_file_definitions(
     });
     local.node_meta = Arc::new(files.node_meta);
     local.discard_check_output = files.discard_check_output;
+    local.service_token = files.service_token;
     upsert_configured_services(local, files.services, script_policy)?;
     upsert_configured_checks(local, files.checks, script_policy)
 }

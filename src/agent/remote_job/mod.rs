@@ -22,7 +22,6 @@ use lictor_base::model::cluster::event::UserEvent;
 use lictor_base::model::cluster::remote_job::{RemoteJob, RemoteJobEvent};
 use lictor_base::model::limits::REMOTE_JOBS_RUNNING_MAX;
 use lictor_base::supervise::in_current_sim_process;
-use lictor_state::acl::TokenResolver;
 use lictor_state::cluster::Proposer;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -37,7 +36,6 @@ use crate::remote_job::report::{JobReportError, JobReporter};
 pub(crate) struct RemoteJobRunner {
     options: Arc<AgentOptions>,
     proposer: Arc<dyn Proposer>,
-    tokens: Arc<dyn TokenResolver>,
     /// Limits the number of concurrently running jobs.
     permits: Arc<Semaphore>,
     stop: CancellationToken,
@@ -49,12 +47,11 @@ impl RemoteJobRunner {
     pub(crate) fn new(
         options: Arc<AgentOptions>,
         proposer: Arc<dyn Proposer>,
-        tokens: Arc<dyn TokenResolver>,
         stop: CancellationToken,
         tasks: TaskTracker,
     ) -> Self {
         let permits = Arc::new(Semaphore::new(REMOTE_JOBS_RUNNING_MAX));
-        Self { options, proposer, tokens, permits, stop, tasks }
+        Self { options, proposer, permits, stop, tasks }
     }
 
     /// Starts the job that `event` announces. Must be called on a Tokio runtime.
@@ -90,8 +87,7 @@ impl RemoteJobRunner {
     /// Acknowledges a `lictor exec` job in the KV store, runs its program, and writes the exit code
     /// to the KV store.
     async fn run(&self, call: &RemoteJobEvent) {
-        let mut reporter =
-            JobReporter::new(&*self.proposer, &*self.tokens, &self.options.node, call);
+        let mut reporter = JobReporter::new(&*self.proposer, &self.options.node, call);
         let result = async {
             let Some(job) = reporter.fetch_and_acknowledge_job().await? else { return Ok(()) };
             let exit_code = match serde_json::from_slice::<RemoteJob>(&job) {

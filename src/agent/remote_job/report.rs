@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use lictor_base::model::cluster::remote_job::{RemoteJobEvent, RemoteJobKeys, RemoteJobUpdate};
 use lictor_base::model::name::{KvKey, NameError, NodeName};
+use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
-use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::command::{KvLock, Transaction};
 use lictor_state::catalog::operation::{TxnOperation, TxnOutcome};
 use lictor_state::catalog::reply::Rejection;
@@ -17,7 +17,6 @@ use lictor_state::cluster::{ProposeError, Proposer};
 /// Writes this agent's acknowledgement, output and exit code for one remote job to the KV store.
 pub(super) struct JobReporter<'a> {
     proposer: &'a dyn Proposer,
-    tokens: &'a dyn TokenResolver,
     node: &'a NodeName,
     keys: RemoteJobKeys,
     session: SessionId,
@@ -45,12 +44,11 @@ pub(super) enum JobReportError {
 impl<'a> JobReporter<'a> {
     pub(super) fn new(
         proposer: &'a dyn Proposer,
-        tokens: &'a dyn TokenResolver,
         node: &'a NodeName,
         call: &'a RemoteJobEvent,
     ) -> Self {
         let keys = RemoteJobKeys::new(call);
-        Self { proposer, tokens, node, keys, session: call.session, chunk_count: 0 }
+        Self { proposer, node, keys, session: call.session, chunk_count: 0 }
     }
 
     /// Reads the job's definition from the KV store and writes this agent's acknowledgement key.
@@ -67,7 +65,7 @@ impl<'a> JobReporter<'a> {
             TxnOperation::KvAcquire(self.build_kv_lock(acknowledged, Bytes::new())),
         ];
         let command = Command::Transact(Transaction { operations });
-        let Reply::Transacted(found) = self.proposer.propose_as_agent(self.tokens, command).await?
+        let Reply::Transacted(found) = self.proposer.propose(&Principal::Agent, command).await?
         else {
             return Ok(None);
         };
@@ -102,7 +100,7 @@ impl<'a> JobReporter<'a> {
         let mut attempts = 1;
         let reply = loop {
             let command = Command::KvAcquire(self.build_kv_lock(key.clone(), value.clone()));
-            match self.proposer.propose_as_agent(self.tokens, command).await {
+            match self.proposer.propose(&Principal::Agent, command).await {
                 Ok(reply) => break reply,
                 Err(error) if attempts == ATTEMPTS_MAX => return Err(error.into()),
                 Err(_) => {

@@ -126,6 +126,19 @@ enum PersistedDefinition<S, C> {
     Check(C),
 }
 
+/// A definition file as it is read.
+type StoredDefinition =
+    PersistedDefinition<WithOldToken<ServiceDefinition>, WithOldToken<CheckDefinition>>;
+
+#[derive(Debug, Deserialize)]
+struct WithOldToken<T> {
+    #[serde(flatten)]
+    definition: T,
+    /// The field in which 0.18.0 and 0.19.0 stored the request's token if the agent had no ACLs.
+    #[serde(default)]
+    unverified_token: String,
+}
+
 /// The agent's subdirectory of the data directory.
 const ROOT_DIR: &str = "agent";
 
@@ -145,14 +158,20 @@ impl AgentStore {
         let files = disk::clean_and_list_definition_files(&definitions_dir(&root))?;
         for (number, path) in files {
             store.next_number = store.next_number.max(number.saturating_add(1));
-            match read_versioned_json_file::<PersistedDefinition<ServiceDefinition, CheckDefinition>>(
-                &path,
-            ) {
-                Some(PersistedDefinition::Service(service)) => {
+            match read_versioned_json_file::<StoredDefinition>(&path) {
+                Some(PersistedDefinition::Service(stored)) => {
+                    let mut service = stored.definition;
+                    if service.token.is_empty() {
+                        service.token = stored.unverified_token;
+                    }
                     store.file_numbers.insert(PersistedId::Service(service.id.clone()), number);
                     persisted.services.push(service);
                 }
-                Some(PersistedDefinition::Check(check)) => {
+                Some(PersistedDefinition::Check(stored)) => {
+                    let mut check = stored.definition;
+                    if check.token.is_empty() {
+                        check.token = stored.unverified_token;
+                    }
                     store.file_numbers.insert(PersistedId::Check(check.id.clone()), number);
                     persisted.checks.push(check);
                 }

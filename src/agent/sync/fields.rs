@@ -10,7 +10,6 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
-use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::fields::{FieldFallback, VersionedField, VersionedRow};
 use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::{ProposeError, Proposer};
@@ -45,13 +44,12 @@ impl FieldMask {
     /// `candidates` that is not denied.
     pub(super) async fn propose(
         &self,
-        tokens: &dyn TokenResolver,
         author: Author,
         candidates: &[Principal],
         command: Command,
     ) -> Result<Reply, ProposeError> {
         let (proposer, reader) = (&*self.proposer, &self.reader);
-        let propose = |it| proposer.propose_until_allowed(tokens, author.clone(), candidates, it);
+        let propose = |it| proposer.propose_until_allowed(author.clone(), candidates, it);
         let mut registration = match command {
             Command::Register(it) if it.versioned_fields().next().is_some() => it,
             other => return propose(other).await,

@@ -363,7 +363,7 @@ fn group_by_token(
     let mut groups: BTreeMap<_, Vec<CheckRegistration>> = BTreeMap::new();
     for check in checks {
         let definition = local.checks.get(&check.id).map(|it| &it.definition);
-        let token = definition.map(|it| (&it.token, &it.unverified_token));
+        let token = definition.map(|it| &it.token);
         let key = (check.service_id.clone(), is_service_maintenance_check(local, &check.id), token);
         groups.entry(key).or_default().push(check);
     }

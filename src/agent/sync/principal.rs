@@ -1,6 +1,4 @@
-//! Lists the tokens with which a command of a sync is proposed, until one is not denied.
-//!
-//! An agent with ACLs begins with the token that it has evaluated:
+//! Selects the token with which a command of a sync is proposed.
 //!
 //! | command | token |
 //! |---|---|
@@ -13,11 +11,8 @@
 //! | the node | the agent's rights |
 //!
 //! The agent's rights are safe for these commands, because the agent task has already authorized
-//! every local change that an API caller requested.
-//!
-//! A client agent without ACLs has not, and can evaluate no token. It lists the definition's tokens,
-//! and then its own rights, unless the command registers a definition from the API.
-//! [`TokenResolver::list_writers`] appends its `default` token and an anonymous attempt.
+//! every local change that an API caller requested. A client agent that has adopted the ACLs of its
+//! servers may have accepted a definition before that, so it never lends its rights to one.
 
 use std::sync::Arc;
 
@@ -65,6 +60,9 @@ impl PrincipalSelector<'_> {
             Some((own, TokenUse::Preferred)) if self.is_allowed(&own, command).await => return own,
             Some(_) | None => {}
         }
+        if self.tokens.depends_on_server_acls() && self.registers_api_definition(command) {
+            return Principal::Anonymous;
+        }
         // A server's own rights are unlimited, so it never needs the default token.
         let default = self.tokens.token_secret_for_principal(&Principal::Anonymous);
         let has_default = default.is_some_and(|secret| secret.as_str() != ANONYMOUS_SECRET);
@@ -76,34 +74,22 @@ impl PrincipalSelector<'_> {
         }
     }
 
+    /// Returns the token for `command`. For a deregistration, the token of the removed definition
+    /// follows, because the agent's own tokens may be unable to write the service.
     pub(super) async fn list_candidates(&self, command: &Command) -> Vec<Principal> {
+        let removed = self.removed.find(command).filter(|_| self.tokens.is_acl_enabled());
+        std::iter::once(self.select(command).await).chain(removed).collect()
+    }
+
+    /// Returns whether a command registers a service, or else a check, that came from the API.
+    fn registers_api_definition(&self, command: &Command) -> bool {
         let (service, check) = self.find_definitions(command);
-        let is_service = command.registrations().any(|it| it.service.is_some());
-        let origin = if is_service {
+        let origin = if command.registrations().any(|it| it.service.is_some()) {
             service.map(|it| it.origin)
         } else {
             check.filter(|it| it.definition.probe != Probe::Maintenance).map(|it| it.origin)
         };
-        let is_from_api = origin == Some(DefinitionSource::Http);
-        let has_acls = self.tokens.is_acl_enabled() || self.view.has_entire_catalog();
-        // Any caller may have replaced the service, while its checks kept their owner's token.
-        let may_use_check = !(is_service && is_from_api);
-        let verified = if has_acls {
-            [Some(self.select(command).await), None]
-        } else if !may_use_check {
-            [service.and_then(|it| to_principal(&it.definition.token)), None]
-        } else {
-            [self.check_request_token(command), self.definition_token(command).map(|it| it.0)]
-        };
-        let unverified = [
-            check
-                .filter(|_| may_use_check)
-                .and_then(|it| to_principal(&it.definition.unverified_token)),
-            service.and_then(|it| to_principal(&it.definition.unverified_token)),
-        ];
-        let last =
-            [(!has_acls && !is_from_api).then_some(Principal::Agent), self.removed.find(command)];
-        [verified, unverified, last].into_iter().flatten().flatten().collect()
+        origin == Some(DefinitionSource::Http)
     }
 
     /// Returns the service that a command concerns, and the first check that it registers.
@@ -176,7 +162,7 @@ impl PrincipalSelector<'_> {
     /// Returns the token of the service that a command concerns, or else that of its checks.
     fn definition_token(&self, command: &Command) -> Option<(Principal, TokenUse)> {
         let (service, check) = self.find_definitions(command);
-        let service_token = service.and_then(|it| to_principal(&it.definition.token));
+        let service_token = service.and_then(|it| to_principal(self.local.token_of(it)));
         let maintenance_token = || {
             let id = &service?.definition.id;
             let checks = self.local.checks.values().map(|check| &check.definition);
@@ -202,6 +188,10 @@ impl PrincipalSelector<'_> {
         };
         let (check_token, probe) = (|| to_principal(&check.token), &check.probe);
         if registration.service.is_some() {
+            // Any caller may have replaced the service, while its checks kept their owner's token.
+            if self.tokens.depends_on_server_acls() && self.registers_api_definition(command) {
+                return None;
+            }
             return Some((check_token()?, TokenUse::Preferred));
         }
         let (token, is_optional) = match service_token {

@@ -31,10 +31,7 @@ impl CatalogSyncer {
         for id in primaries {
             let request = FailoverAction::AwaitStartup(self.options.node.clone(), id).into();
             let principals = self.principal_selector().list_candidates(&request).await;
-            let result = self
-                .field_mask
-                .propose(&*self.tokens, Author::default(), &principals, request)
-                .await;
+            let result = self.field_mask.propose(Author::default(), &principals, request).await;
             // A refusal, as for an instance that is not registered yet, must not delay the sync.
             if result.is_err_and(|it| is_transient(&it)) {
                 return SyncOutcome::NoLeader;
@@ -82,7 +79,7 @@ impl CatalogSyncer {
         let local = self.local.load_full();
         let planned_from = self.baseline.as_ref().map_or(&*local, |it| &it.local);
         let author = planned_from.find_author(&command, self.clock.now());
-        match self.field_mask.propose(&*self.tokens, author, &principals, command).await {
+        match self.field_mask.propose(author, &principals, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => SyncOutcome::InSync,
                 // Not expected: only CAS and lock commands return `false`, and sync proposes
@@ -148,7 +145,7 @@ impl CatalogSyncer {
         } else {
             Command::Deregister(Deregistration::of_node(node))
         };
-        match self.proposer.propose_as_agent(&*self.tokens, command).await {
+        match self.proposer.propose(&Principal::Agent, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => Ok(()),
                 Ok(false) => Err("the catalog rejected the deregistration".to_owned()),

@@ -27,10 +27,8 @@ impl RemovedTokens {
             self.services.retain(|id, _| entry.services.contains_key(id));
             self.checks.retain(|id, _| entry.checks.contains_key(id));
         }
-        let service_token = |id: &ServiceId| {
-            let service = &self.previous.services.get(id)?.definition;
-            first_token([&service.token, &service.unverified_token])
-        };
+        let service_token =
+            |id: &ServiceId| to_principal(self.previous.token_of(self.previous.services.get(id)?));
         for difference in self.previous.services.diff(&local.services) {
             if let DiffItem::Remove(id, _) = difference {
                 self.services.extend(service_token(id).map(|token| (id.clone(), token)));
@@ -39,7 +37,7 @@ impl RemovedTokens {
         for difference in self.previous.checks.diff(&local.checks) {
             if let DiffItem::Remove(id, check) = difference {
                 let check = &check.definition;
-                let token = first_token([&check.token, &check.unverified_token]);
+                let token = to_principal(&check.token);
                 let token = token.or_else(|| service_token(check.service_id.as_ref()?));
                 self.checks.extend(token.map(|token| (id.clone(), token)));
             }
@@ -56,8 +54,4 @@ impl RemovedTokens {
             DeregistrationTarget::Node => None,
         }
     }
-}
-
-fn first_token(secrets: [&str; 2]) -> Option<Principal> {
-    secrets.into_iter().find_map(to_principal)
 }

@@ -122,6 +122,7 @@ impl AgentTask {
                 let check = reason.map(|reason| maintenance::build_node_maintenance_check(&reason));
                 self.set_or_remove_maintenance_check(&mut after, &id, check)?;
             }
+            AgentAction::SetServiceToken(secret) => after.service_token = secret,
             AgentAction::Move(node_info, services) => {
                 after.moved_node_info = Some(node_info);
                 for service in services {

@@ -45,6 +45,7 @@ impl LocalAuthorizer<'_> {
             AgentAction::NodeMaintenance(_) => self.require_node(),
             AgentAction::Reload(_)
             | AgentAction::Move(..)
+            | AgentAction::SetServiceToken(_)
             | AgentAction::AdoptTags(_)
             | AgentAction::RunChecks(_) => Err(Denial::Undisclosed),
         }

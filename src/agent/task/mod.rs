@@ -93,6 +93,8 @@ pub(crate) enum AgentAction {
     Reload(Box<FileDefinitions>),
     /// Applies the new addresses of the node and of the services in the configuration files.
     Move(Arc<NodeAttributes>, Vec<ServiceDefinition>),
+    /// Replaces [`FileDefinitions::service_token`].
+    SetServiceToken(String),
     /// Updates local services with tags that were overridden in the catalog.
     AdoptTags(Vec<AdoptedTags>),
     /// Runs checks before their regular time.
@@ -425,6 +427,7 @@ fn restore_local_view(
     let mut view = LocalView {
         node_meta: Arc::new(files.node_meta),
         discard_check_output: files.discard_check_output,
+        service_token: files.service_token,
         ..LocalView::default()
     };
     // Insert all services before any checks, because a check from a configuration file may refer to

@@ -22,7 +22,6 @@ fn check([success, warning, critical]: [u32; 3], runs: &str, expected: &str) {
         output_bytes_max: None,
         deregister_after: None,
         token: String::new(),
-        unverified_token: String::new(),
     };
     let mut threshold = StatusThreshold::new(&definition);
     let mut current = '.';

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header};
 use axum::response::Response;
 use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::config::dns::{AnswerFormat, SelectionPolicy};
@@ -110,8 +110,6 @@ pub struct RelayingAgent {
     pub(crate) is_cross_dc: bool,
     /// The token secret that the agent sends for clients without a token.
     pub(crate) default_secret: Option<TokenSecret>,
-    /// The default token of an agent without ACLs. The server decides whether it applies.
-    pub(crate) fallback_secret: Option<TokenSecret>,
     /// Whether this request carries the agent's default token rather than the client's own.
     pub(crate) uses_default_secret: bool,
     /// Whether this request repeats a blocking query whose token has changed, and must not block.
@@ -136,7 +134,8 @@ struct RelayedByHeader {
     is_abroad: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     lends_secret: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The default token of a 0.19.0 client agent without ACLs, which does not use the token header.
+    #[serde(skip_serializing)]
     fallback_secret: Option<TokenSecret>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     has_token_changed: bool,
@@ -174,16 +173,15 @@ impl Default for RelayedByHeader {
 }
 
 impl RelayingAgent {
-    pub(crate) fn fallback_principal(&self) -> Option<Principal> {
-        self.fallback_secret.clone().map(Principal::Token)
-    }
-
     /// Removes the `X-Lictor-Relayed-By` header and parses it.
     pub fn take_from_headers(headers: &mut HeaderMap) -> Self {
         let header_value = headers.remove(RELAYED_BY);
         let header_value =
             header_value.and_then(|value| serde_json::from_slice(value.as_bytes()).ok());
         let header_value: RelayedByHeader = header_value.unwrap_or_default();
+        if let Some(secret) = header_value.fallback_secret.and_then(|it| it.as_str().parse().ok()) {
+            headers.insert(TOKEN_HEADER, secret);
+        }
         let RelayedByHeader { node, discovery_stale_max_ms, translates_wan, is_abroad, .. } =
             header_value;
         let RelayedByHeader { takes_unprintable, takes_cached, lends_secret, .. } = header_value;
@@ -201,7 +199,6 @@ impl RelayingAgent {
             translates_wan,
             is_cross_dc: is_abroad,
             default_secret: None,
-            fallback_secret: header_value.fallback_secret,
             uses_default_secret: lends_secret,
             has_token_changed: header_value.has_token_changed,
             dns_profile: dns_rights.map(|permissions| {
@@ -242,7 +239,6 @@ pub(crate) fn local_agent_forwarding_info(api: &Api, rules: Arc<HttpRules>) -> R
         translates_wan: api.options.translate_wan_addrs,
         is_cross_dc: false,
         default_secret: api.services.tokens.token_secret_for_principal(&Principal::Anonymous),
-        fallback_secret: api.services.tokens.fallback_secret(&Principal::Anonymous),
         uses_default_secret: false,
         has_token_changed: false,
         dns_profile: None,
@@ -355,29 +351,14 @@ async fn forward_with_caller_token(
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let agent = RelayingAgent { has_token_changed: call.acl_changed_at.is_some(), ..agent };
-    let send = |secret: Option<&str>| {
-        let mut request = Request::new(());
-        *request.method_mut() = method.clone();
-        *request.uri_mut() = target.parse().unwrap_or_default();
-        if let Some(secret) = secret.and_then(|secret| secret.parse().ok()) {
-            request.headers_mut().insert(TOKEN_HEADER, secret);
-        }
-        let head = build_forwarded_request_head(&agent, call.client(), &request.into_parts().0);
-        relay.relay(head.map(|()| RelayBody::Buffered(body.clone())))
-    };
-    let secret = call.principal.secret();
-    if agent.fallback_principal().as_ref() != Some(&call.principal) {
-        return Ok(send(secret).await?);
+    let mut request = Request::new(());
+    *request.method_mut() = method;
+    *request.uri_mut() = target.parse().unwrap_or_default();
+    if let Some(secret) = call.principal.secret().and_then(|secret| secret.parse().ok()) {
+        request.headers_mut().insert(TOKEN_HEADER, secret);
     }
-    // The other datacenter must decide whether a fallback token applies, because the token may be
-    // local. It prefers the anonymous token if that has other rights, which may not suffice.
-    let is_denied = |response: &Response| response.status() == StatusCode::FORBIDDEN;
-    let response = send(None).await?;
-    if !is_denied(&response) && !response.headers().contains_key(EMPTY_RESULT_HEADER) {
-        return Ok(response);
-    }
-    let repeated = send(secret).await?;
-    Ok(if is_denied(&repeated) { response } else { repeated })
+    let head = build_forwarded_request_head(&agent, call.client(), &request.into_parts().0);
+    Ok(relay.relay(head.map(|()| RelayBody::Buffered(body))).await?)
 }
 
 /// Builds the request head to forward to a server.
@@ -396,9 +377,7 @@ pub(crate) fn build_forwarded_request_head(
     let default_secret = agent.default_secret.as_ref().filter(|_| !has_token(head));
     let default_secret =
         default_secret.and_then(|secret| HeaderValue::from_str(secret.as_str()).ok());
-    let fallback_secret = agent.fallback_secret.clone().filter(|_| !has_token(head));
-    let lends_secret =
-        agent.uses_default_secret || default_secret.is_some() || fallback_secret.is_some();
+    let lends_secret = agent.uses_default_secret || default_secret.is_some();
     if let Some(secret) = default_secret {
         headers.insert(TOKEN_HEADER, secret);
     }
@@ -411,7 +390,7 @@ pub(crate) fn build_forwarded_request_head(
         translates_wan: agent.translates_wan,
         is_abroad: agent.is_cross_dc,
         lends_secret,
-        fallback_secret,
+        fallback_secret: None,
         has_token_changed: agent.has_token_changed,
         dns_rights: agent.dns_profile.as_ref().map(|profile| profile.permissions.clone()),
         dns_selection: agent.dns_profile.as_ref().and_then(|it| it.selection_if_configured()),

@@ -19,7 +19,6 @@ fn check(target: &str, headers: &[(&str, &str)], expect: Expect) {
         translates_wan: false,
         is_cross_dc: false,
         default_secret: None,
-        fallback_secret: None,
         uses_default_secret: false,
         has_token_changed: false,
         dns_profile: None,

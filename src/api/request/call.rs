@@ -13,7 +13,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::consumers::TOOL_HEADER;
 use lictor_base::model::time::{DurationError, parse_duration};
-use lictor_state::acl::{Authorizer, NamedResource, TokenError};
+use lictor_state::acl::{Authorizer, TokenError};
 use lictor_state::cluster::ReadConsistency;
 
 use crate::error::ApiError;
@@ -117,12 +117,7 @@ impl ApiCall {
         caller: HttpCaller,
     ) -> Result<Self, ApiError> {
         let mut params = QueryParams::parse(head.uri.query().unwrap_or_default())?;
-        let principal = match principal_from_params(&params, &head.headers) {
-            Principal::Anonymous => {
-                select_fallback(api, route.path, &caller).unwrap_or(Principal::Anonymous)
-            }
-            principal => principal,
-        };
+        let principal = principal_from_params(&params, &head.headers);
         let acl = match api.services.tokens.authorizer(&principal) {
             Err(TokenError::Unknown | TokenError::Denied)
                 if path_ignores_invalid_token(head.uri.path()) =>
@@ -167,21 +162,6 @@ impl ApiCall {
     }
 }
 
-/// Returns the default token of a forwarding agent without ACLs, unless a request that succeeds
-/// anonymously could fail with it.
-fn select_fallback(api: &Api, route: &str, caller: &HttpCaller) -> Option<Principal> {
-    let (fallback, tokens) = (caller.agent.as_ref()?.fallback_principal()?, &api.services.tokens);
-    let anonymous = tokens.authorizer(&Principal::Anonymous).ok()?;
-    // The anonymous token often reads the catalog for DNS, which these routes do not need.
-    let only = match route.split('/').nth(2) {
-        Some("kv") => Some(NamedResource::Key),
-        Some("session") => Some(NamedResource::Session),
-        Some("event") => Some(NamedResource::Event),
-        _ => None,
-    };
-    tokens.authorizer(&fallback).ok()?.extends(&anonymous, only).then_some(fallback)
-}
-
 /// Returns the first address in `X-Forwarded-For`, or else the peer's address.
 pub(crate) fn client_address(headers: &HeaderMap, connected: IpAddr) -> IpAddr {
     let forwarded_for = headers.get(FORWARDED_FOR).and_then(|value| value.to_str().ok());
@@ -207,14 +187,11 @@ impl ApiCall {
         if is_agent_default { None } else { self.principal.secret() }
     }
 
-    /// Stores the caller's secret in a definition, if the servers may need it.
-    pub(crate) fn store_secret(&self, api: &Api, verified: &mut String, unverified: &mut String) {
-        let (tokens, secret) = (&api.services.tokens, self.principal.secret().unwrap_or_default());
-        if tokens.is_acl_enabled() {
-            secret.clone_into(verified);
-        } else if tokens.fallback_secret(&self.principal).is_some() {
-            secret.clone_into(unverified);
-        }
+    /// Returns the caller's secret for a definition, or an empty string if the servers need none.
+    pub(crate) fn secret_for_definition(&self, api: &Api) -> String {
+        let tokens = &api.services.tokens;
+        let is_needed = tokens.is_acl_enabled() || tokens.depends_on_server_acls();
+        self.principal.secret().filter(|_| is_needed).unwrap_or_default().to_owned()
     }
 
     /// Returns whether the client is in another datacenter.

@@ -57,9 +57,6 @@ pub struct CheckDefinition {
     /// The ACL token to register with; empty to use the agent's token.
     #[serde(default)]
     pub token: String,
-    /// See [`ServiceDefinition::unverified_token`].
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub unverified_token: String,
 }
 
 impl CheckDefinition {

@@ -136,10 +136,6 @@ macro_rules! define_service_types {
             /// The ACL token to register with; empty to use the agent's token.
             #[serde(default)]
             pub token: String,
-            /// The token of the request, if an agent without ACLs could not verify it. Unlike `token`,
-            /// it need not work.
-            #[serde(default, skip_serializing_if = "String::is_empty")]
-            pub unverified_token: String,
         }
 
         impl Service {
@@ -154,8 +150,7 @@ macro_rules! define_service_types {
             /// Creates a definition whose other fields have their defaults.
             #[must_use]
             pub fn new(id: ServiceId, name: ServiceName) -> Self {
-                let (checks, token, unverified_token) = Default::default();
-                Self { id, name, $($field: Default::default(),)* checks, token, unverified_token }
+                Self { id, name, $($field: Default::default(),)* checks: Vec::new(), token: String::new() }
             }
 
             /// Returns the instance to register in the catalog.

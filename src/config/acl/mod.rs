@@ -19,6 +19,10 @@ use crate::syntax::value::ConfigValue;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclConfig {
     pub enabled: bool,
+    /// Whether the configuration sets `enabled`, to either value.
+    pub is_enabled_set: bool,
+    /// Whether the configuration sets `default_policy`, even if ACLs are disabled.
+    pub is_default_policy_set: bool,
     /// The policy that applies when no rule matches.
     pub default_policy: DefaultPolicy,
     /// The policy for tokens that cannot be resolved because no server is reachable.
@@ -71,6 +75,8 @@ impl Default for AclConfig {
     fn default() -> Self {
         Self {
             enabled: false,
+            is_enabled_set: false,
+            is_default_policy_set: false,
             default_policy: DefaultPolicy::Allow,
             down_policy: DownPolicy::ExtendCache,
             token_ttl: Duration::from_secs(30),
@@ -85,9 +91,13 @@ impl Default for AclConfig {
 
 /// Reads the ACL settings. Keys in the `acl` block override the legacy keys.
 pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue) -> AclConfig {
+    let block = root.get("acl");
+    // Before Consul 1.4, setting `acl_datacenter` enabled ACLs.
+    let has_acl_datacenter = !read::get_str(root, "acl_datacenter").is_empty();
+    let enabled = block.and_then(|acl| read::get_bool(acl, "enabled"));
     let mut config = AclConfig {
-        // Before Consul 1.4, setting `acl_datacenter` enabled ACLs.
-        enabled: !read::get_str(root, "acl_datacenter").is_empty(),
+        enabled: enabled.unwrap_or(has_acl_datacenter),
+        is_enabled_set: enabled.is_some() || has_acl_datacenter,
         ..AclConfig::default()
     };
     for key in ["acl_datacenter", "primary_datacenter"] {
@@ -117,7 +127,7 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
     ] {
         read_token(root, key, token);
     }
-    if let Some(acl) = root.get("acl") {
+    if let Some(acl) = block {
         read_acl_block(diagnostics, acl, &mut config);
     }
     if config.enabled && read::get_bool(root, UNPROTECTED_KEY) == Some(true) {
@@ -131,7 +141,6 @@ pub(crate) fn read_acl_config(diagnostics: &mut Diagnostics, root: &ConfigValue)
 }
 
 fn read_acl_block(diagnostics: &mut Diagnostics, acl: &ConfigValue, config: &mut AclConfig) {
-    set_if_some(&mut config.enabled, read::get_bool(acl, "enabled"));
     read_default_and_down_policy(diagnostics, acl, ["default_policy", "down_policy"], config);
     set_if_some(&mut config.token_ttl, read::get_duration(acl, "token_ttl"));
     set_if_some(&mut config.persists_tokens, read::get_bool(acl, "enable_token_persistence"));
@@ -157,15 +166,17 @@ fn read_default_and_down_policy(
     keys: [&str; 2],
     config: &mut AclConfig,
 ) {
-    if !config.enabled {
-        // Like Consul, ignore the default policy and the down policy while ACLs are disabled.
-        return;
-    }
+    // Like Consul, accept any value while ACLs are disabled. A client agent still needs a valid
+    // `down_policy`, because it may adopt the ACLs of its servers.
+    let mut ignored = Diagnostics::default();
+    let diagnostics = if config.enabled { diagnostics } else { &mut ignored };
     let [default_key, down_key] = keys;
+    config.is_default_policy_set |= !read::get_str(object, default_key).is_empty();
     match read::get_str(object, default_key).to_ascii_lowercase().as_str() {
         "" => {}
         "allow" => config.default_policy = DefaultPolicy::Allow,
-        "deny" => config.default_policy = DefaultPolicy::Deny,
+        "deny" if config.enabled => config.default_policy = DefaultPolicy::Deny,
+        "deny" => {}
         other => {
             let text = format!("`{default_key}` cannot be `{other}`; write `allow` or `deny`");
             report_error_at_key(diagnostics, object, default_key, &text);

@@ -65,7 +65,6 @@ pub(crate) fn read_check(
         output_bytes_max: output_bytes_max.and_then(|bytes| usize::try_from(bytes).ok()),
         deregister_after: read_deregister_after(diagnostics, value),
         token: read::get_str(value, "token").to_owned(),
-        unverified_token: String::new(),
     })
 }
 

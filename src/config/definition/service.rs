@@ -71,7 +71,6 @@ pub(crate) fn read_service(
         socket_path: read_socket_path(diagnostics, value),
         checks: read_service_checks(diagnostics, value, &id, &name),
         token: read::get_str(value, "token").to_owned(),
-        unverified_token: String::new(),
         id,
         name,
     })

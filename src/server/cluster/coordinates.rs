@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
 use lictor_base::util::backoff::Backoff;
-use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::CoordinateUpdate;
 use lictor_state::catalog::reply::Topic;
@@ -27,7 +27,6 @@ pub(crate) struct CoordinateReporter {
     pub(crate) members: PoolHandle,
     pub(crate) reader: ViewReader,
     pub(crate) proposer: Arc<dyn Proposer>,
-    pub(crate) tokens: Arc<dyn TokenResolver>,
     /// Whether the local catalog view contains network coordinates. False on a client agent, which
     /// does not cache them.
     pub(crate) view_has_coordinates: bool,
@@ -90,7 +89,7 @@ impl CoordinateReporter {
         let update =
             CoordinateUpdate { node: self.node.clone(), segment: String::new(), coordinate };
         let command = Command::UpdateCoordinate(Box::new(update));
-        let reported = self.proposer.propose_as_agent(&*self.tokens, command).await;
+        let reported = self.proposer.propose(&Principal::Agent, command).await;
         if let Err(error) = &reported {
             tracing::debug!(error = %error, "failed to update this node's coordinate in the catalog");
         }

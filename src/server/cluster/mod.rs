@@ -252,6 +252,7 @@ impl ClusterService {
             config,
             identity,
             &sockets,
+            catalog.tokens.settings(),
             backend.raft().map(RaftNode::id),
         );
         let server = settings::build_wan_member(config, identity, &sockets, &member);

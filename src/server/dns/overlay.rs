@@ -189,7 +189,7 @@ impl DnsOverlay {
                 })
         };
         let service = service.as_ref().and_then(|service| local.services.get(&service.id));
-        match service.map(|it| it.definition.token.as_str()).filter(|it| !it.is_empty()) {
+        match service.map(|it| local.token_of(it)).filter(|it| !it.is_empty()) {
             Some(secret) => allows(Principal::from_secret(Some(secret))),
             // A server's own rights are unlimited.
             None if self.cache.is_none() => true,

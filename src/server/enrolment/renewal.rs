@@ -76,8 +76,6 @@ pub(crate) struct CertificateRenewer {
     members: PoolHandle,
     tls: AgentTls,
     failure_warning: LogThrottle,
-    /// An agent without ACLs may have an outdated token, so it alternates with anonymous requests.
-    tries_token: bool,
 }
 
 impl CertificateRenewer {
@@ -102,7 +100,6 @@ impl CertificateRenewer {
             catalog: catalog.clone(),
             members: members.clone(),
             tls: tls.clone(),
-            tries_token: true,
             failure_warning: LogThrottle::default(),
         })
     }
@@ -356,7 +353,6 @@ impl CertificateRenewer {
                 }
             }
         }
-        self.tries_token ^= !asked.is_empty();
         // A single server may just lag behind the enrolment.
         if result.is_err() && asked.len() / 2 < unknown_count {
             self.report(MachineRejection::Unknown);
@@ -375,9 +371,7 @@ impl CertificateRenewer {
         let proof = match &self.issuance {
             Issuance::AutoEncryptClient { dns_san, ip_san } => {
                 let principal = self.catalog.tokens.principal_with_agent_token(&Principal::Agent);
-                let sends_token = self.catalog.resolver.is_acl_enabled() || self.tries_token;
-                let token =
-                    if sends_token { principal.secret().map(TokenSecret::new) } else { None };
+                let token = principal.secret().map(TokenSecret::new);
                 let (dns_names, addresses) = (dns_san.clone(), ip_san.clone());
                 RequestProof::AutoEncrypt { token, dns_names, addresses }
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
+use lictor_base::model::principal::Principal;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::network::Network;
 use lictor_base::problems::ProblemSource;
@@ -44,8 +45,14 @@ pub(crate) async fn report_unusable_clusters(access: &ExternalAccess) {
     }
 }
 
+/// Returns the identity under which the cluster's services are registered.
+pub(super) fn select_principal(access: &ExternalAccess, config: &KubernetesConfig) -> Principal {
+    let secret = config.acl_token.clone().or_else(|| access.tokens.file_services_secret());
+    secret.map_or(Principal::Anonymous, Principal::Token)
+}
+
 async fn test_cluster(access: &ExternalAccess, config: &KubernetesConfig) -> Option<AgentProblem> {
-    match TokenWatch::new(&access.tokens, config.principal.clone()).resolve().await {
+    match TokenWatch::new(&access.tokens, select_principal(access, config)).resolve().await {
         Err(error) => Some(describe(
             config,
             &format!("`acl_token` is refused: {error}"),

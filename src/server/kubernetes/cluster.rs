@@ -24,6 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::external::OpinionRequest;
 use crate::kubernetes::KubernetesSync;
+use crate::kubernetes::access::select_principal;
 use crate::kubernetes::client::{KubeClient, PROBE_TIMEOUT, find_api_server};
 use crate::kubernetes::feed::{ClusterFeed, RETRY_DELAYS, STABLE_AFTER, SeenVersions};
 use crate::kubernetes::machine::{Activity, ClusterEvent, SyncMachine};
@@ -108,9 +109,8 @@ impl<'a> ClusterSync<'a> {
         if !self.machine.is_complete() {
             return Ok(());
         }
-        let acl = TokenWatch::new(&self.shared.access.tokens, self.config.principal.clone())
-            .resolve()
-            .await;
+        let principal = select_principal(&self.shared.access, &self.config);
+        let acl = TokenWatch::new(&self.shared.access.tokens, principal.clone()).resolve().await;
         let authorize = |name: &ServiceName| match &acl {
             Ok(acl) if acl.can_write_service(name) => Ok(()),
             Ok(_) => Err(format!("`acl_token` lacks service:write on `{name}`")),
@@ -125,7 +125,7 @@ impl<'a> ClusterSync<'a> {
             let subject = TxnSubject::Check(name.clone(), check.id.clone());
             others.push(TxnOperation::Deregister { subject, cas: None });
         }
-        let defined = self.write(&self.config.principal, definitions).await;
+        let defined = self.write(&principal, definitions).await;
         // Failures and removals must continue after the token is revoked.
         let updated = self.write(&Principal::Agent, others).await;
         defined.and(updated).inspect_err(|_| self.machine.request_audit())

@@ -59,7 +59,7 @@ impl RunningAgent {
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
         }
-        let files = settings::configured_services_and_checks(&loaded.config);
+        let files = settings::configured_services_and_checks(&loaded.config, &self.tokens.store);
         self.dns.reload_forwarder(&loaded.config).await.map_err(|error| error.to_string())?;
         let before = self.agent.local();
         self.agent.reload(files).await.map_err(|error| error.to_string())?;
@@ -96,7 +96,7 @@ impl RunningAgent {
         self.config.render_service_addresses(&interfaces);
         self.debug_config.store(Arc::new(debug_config::to_json(&self.config, &self.identity)));
         self.set_config_notice("changed_address", notice);
-        let services = settings::configured_services_and_checks(&self.config).services;
+        let services = self.config.services.clone();
         if let Err(error) = self.agent.move_node(node, services).await {
             tracing::error!(%error, "cannot register this node's new address");
         }

@@ -51,7 +51,8 @@ use crate::start::takeover::ConsulTakeover;
 use crate::telemetry::log::LogHandle;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::{gauges, statsd};
-use crate::tokens::reloader::TokenReloader;
+use crate::tokens::check_server_acls;
+use crate::tokens::reloader::{TokenReloader, forward_service_token};
 use crate::tokens::validity::report_invalid_tokens;
 use crate::watches::WatchSet;
 use crate::{ServerError, certificates, debug_config};
@@ -133,6 +134,8 @@ async fn start_components(
     let mut tasks = JoinSet::new();
     let group = &mut TaskGroup(&mut tasks, &shutdown.http);
     spawn_monitoring_tasks(&handle, &tls, group);
+    let (tokens, own_agent) = (catalog.tokens.clone(), agent.clone());
+    group.spawn("service token", || forward_service_token(tokens, own_agent));
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
     if let Some(renewer) = renewer {
         group.0.spawn(in_current_sim_process(renewer.run_until_stopped(shutdown.http.clone())));
@@ -290,14 +293,13 @@ fn spawn_catalog_tasks(
             members: members.clone(),
             reader: reader.clone(),
             proposer: Arc::clone(&proposer),
-            tokens: Arc::clone(&catalog.resolver),
             view_has_coordinates: backend.raft().is_some(),
         };
         tasks.spawn("coordinates", || reporter.run());
     }
     let (diagnostics, own_node) = (Arc::clone(&catalog.diagnostics), node.clone());
     tasks.spawn("consumers", || diagnostics.track_consumers(own_node));
-    if config.acl.enabled {
+    if config.acl.enabled || config.may_adopt_acls() {
         let catalog = catalog.clone();
         tasks.spawn("own tokens", || report_invalid_tokens(catalog));
     }
@@ -417,6 +419,7 @@ fn lock_data_dir_and_load_identity(
     host: &dyn Host,
 ) -> Result<(Option<DataDir>, AgentIdentity, InitialAddress), ServerError> {
     let data_dir = config.data_dir.as_deref().map(DataDir::open).transpose()?;
+    check_server_acls(config)?;
     ConsulTakeover::find_pending_import(config)
         .map(|takeover| takeover.copy_id_tokens_and_keyrings())
         .transpose()?;
@@ -464,7 +467,7 @@ async fn start_agent(
     dns: &DnsServer,
     stop: &CancellationToken,
 ) -> Result<Agent, ServerError> {
-    let files = settings::configured_services_and_checks(config);
+    let files = settings::configured_services_and_checks(config, &catalog.tokens);
     if let Some(takeover) = ConsulTakeover::find_pending_import(config) {
         takeover.import_services_and_checks(&options, &files).await?;
     }

@@ -13,20 +13,20 @@ use lictor_base::model::address::Address;
 use lictor_base::model::cluster::member::{Member, MemberStatus, MemberTags};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::node::{SEGMENT_META_KEY, VERSION_META_KEY};
-use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_base::tls::ServerCertNames;
 use lictor_cluster::raft::{DataDir, RaftOptions};
 use lictor_config::Config;
+use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::SecretHash;
-use lictor_state::acl::{DefaultPolicy, TokenResolver};
 use lictor_state::catalog::command::NodeAttributes;
 
 use crate::catalog_access::CatalogAccess;
 use crate::clock;
 use crate::cluster::RpcEndpoint;
 use crate::cluster::sockets::ClusterSockets;
+use crate::tokens::{AclSettings, AgentTokenStore};
 
 /// The name, ID and addresses of this agent.
 #[derive(Clone)]
@@ -112,26 +112,18 @@ pub(crate) fn build_agent_options(
     }
 }
 
-/// Returns the services and checks from the configuration files. Services without a token get the
-/// `file_services` token.
-pub(crate) fn configured_services_and_checks(config: &Config) -> FileDefinitions {
-    let (mut services, checks) = (config.services.clone(), config.checks.clone());
-    if let Some(token) = &config.acl.tokens.file_services {
-        for service in services.iter_mut().filter(|service| service.token.is_empty()) {
-            token.as_str().clone_into(&mut service.token);
-        }
-    }
-    let own_token = config.containers.as_ref().map(|containers| containers.token.as_str());
-    let container_token = (own_token.filter(|token| !token.is_empty())).or(config
-        .acl
-        .tokens
-        .file_services
-        .as_ref()
-        .map(TokenSecret::as_str));
+/// Returns the services and checks from the configuration files, with the registration token that
+/// applies once `config` is in effect.
+pub(crate) fn configured_services_and_checks(
+    config: &Config,
+    tokens: &AgentTokenStore,
+) -> FileDefinitions {
+    let service_token = tokens.file_services_after_reload(&config.acl.tokens);
     FileDefinitions {
-        services,
-        checks,
-        container_token: container_token.unwrap_or("").to_owned(),
+        services: config.services.clone(),
+        checks: config.checks.clone(),
+        service_token: service_token.map(|it| it.as_str().to_owned()).unwrap_or_default(),
+        container_token: config.containers.as_ref().map(|it| it.token.clone()).unwrap_or_default(),
         node_meta: config.node_meta.clone(),
         discard_check_output: config.settings.discard_check_output,
     }
@@ -177,6 +169,7 @@ pub(crate) fn build_lan_member(
     config: &Config,
     identity: &AgentIdentity,
     sockets: &ClusterSockets,
+    acls: AclSettings,
     raft_id: Option<u64>,
 ) -> Member {
     let tags = [
@@ -184,15 +177,15 @@ pub(crate) fn build_lan_member(
         ("dc", config.datacenter.to_string()),
         ("id", identity.id.clone()),
         ("build", format!("{CONSUL_VERSION}:{BUILD_REVISION}")),
-        ("acls", u8::from(config.acl.enabled).to_string()),
         (MemberTags::PROBLEMS, ProblemReport::EMPTY_TAG.to_owned()),
         ("segment", String::new()),
         ("vsn", "2".to_owned()),
         ("vsn_min", "2".to_owned()),
         ("vsn_max", "3".to_owned()),
     ];
-    let allows = config.acl.enabled && config.acl.default_policy == DefaultPolicy::Allow;
-    let tags = tags.into_iter().chain(allows.then(|| (MemberTags::ACLS_ALLOW, "1".to_owned())));
+    let server_acls = if config.server { acls.server_tags() } else { Vec::new() };
+    let acl_tags = acls.tags().into_iter().chain(server_acls);
+    let tags = tags.into_iter().chain(acl_tags.filter_map(|(key, value)| Some((key, value?))));
     let tags =
         tags.chain(identity.lost_address.map(|ip| (MemberTags::ADDRESS_LOST, ip.to_string())));
     let tags = tags.chain(raft_id.into_iter().flat_map(|id| {
@@ -268,7 +261,6 @@ pub(crate) fn build_api_options(config: &Config, identity: &AgentIdentity) -> Ap
         domain: config.domain.clone(),
         ui: config.ui.clone(),
         logs_missing_rules: config.settings.log_missing_rules,
-        acl_default_policy: if acl.enabled { acl.default_policy } else { DefaultPolicy::Allow },
         acl_down_policy: acl.down_policy,
         initial_management: initial_management.map(|it| SecretHash::from_secret(it.as_str())),
         prometheus_enabled: config.prometheus_retention_time != Some(Duration::ZERO),

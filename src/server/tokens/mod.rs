@@ -5,8 +5,13 @@
 //! fetches each token from a server on first use and then subscribes to it. Changes therefore apply
 //! immediately, and cached tokens keep working while no server is reachable.
 
-mod fallback;
+mod deny_record;
+
 mod file;
+
+mod follower;
+
+mod settings;
 
 mod store;
 
@@ -21,16 +26,17 @@ pub(crate) mod reloader;
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
+use std::time::Duration;
 
 use lictor_base::model::limits::TOKENS_CACHED_MAX;
-use lictor_base::model::name::NodeName;
+use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_base::util::lock::lock;
 use lictor_cluster::remote::{CatalogCache, RemoteQueryError, SubscribeOutcome};
-use lictor_config::{AclConfig, Config, DownPolicy};
+use lictor_config::{Config, DownPolicy};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::acl::{
     AccessLevel, AgentTokenKind, Authorizer, DefaultPolicy, MissingRules, NamedResource, RuleSet,
@@ -42,8 +48,11 @@ use metrics::{Counter, Histogram};
 use tokio::time::Instant;
 
 use crate::clock;
-pub(crate) use crate::tokens::fallback::FallbackTokens;
+pub use crate::tokens::deny_record::AclSettingsError;
+pub(crate) use crate::tokens::deny_record::{DenyRecord, check_server_acls};
+pub(crate) use crate::tokens::follower::AclFollower;
 pub(crate) use crate::tokens::secondary::SecondaryTokenResolver;
+pub(crate) use crate::tokens::settings::AclSettings;
 pub(crate) use crate::tokens::store::AgentTokenStore;
 
 /// Resolves the tokens in the catalog and this agent's own tokens.
@@ -51,8 +60,12 @@ pub(crate) struct CatalogTokenResolver {
     reader: ViewReader,
     /// The catalog cache from which tokens are fetched, or `None` if the full catalog is local.
     catalog_cache: Option<CatalogCache>,
-    config: AclConfig,
-    rules: RuleSettings,
+    down_policy: DownPolicy,
+    token_ttl: Duration,
+    datacenter: Datacenter,
+    missing_rules: Option<MissingRules>,
+    /// Whether the servers can change the settings in `agent_tokens`.
+    may_adopt_acls: bool,
     agent_tokens: AgentTokenStore,
     data_dir: Option<PathBuf>,
     /// The permissions of the agent recovery token.
@@ -73,6 +86,7 @@ struct ResolverMetrics {
 struct CachedAuthorizer {
     /// The revision of the ACL table that this entry was built from.
     revision: Revision,
+    settings: AclSettings,
     expires: Option<Now>,
     /// `None` if no valid token has this secret.
     authorizer: Option<Authorizer>,
@@ -87,20 +101,17 @@ impl CatalogTokenResolver {
         agent_tokens: &AgentTokenStore,
         missing_rules: &MissingRules,
     ) -> Self {
-        let rules = RuleSettings {
-            datacenter: config.datacenter.clone(),
-            default: config.acl.default_policy,
-            enable_key_list_policy: config.acl.enable_key_list_policy,
-            missing_rules: config.settings.log_missing_rules.then(|| missing_rules.clone()),
-        };
         let recovery = RuleSet::new(DefaultPolicy::Deny)
             .with_exact_rule(NamedResource::Agent, node.folded(), AccessLevel::Write)
             .with_prefix_rule(NamedResource::Node, "", AccessLevel::Read);
         Self {
             reader,
             catalog_cache: cache,
-            config: config.acl.clone(),
-            rules,
+            down_policy: config.acl.down_policy,
+            token_ttl: config.acl.token_ttl,
+            datacenter: config.datacenter.clone(),
+            missing_rules: config.settings.log_missing_rules.then(|| missing_rules.clone()),
+            may_adopt_acls: config.may_adopt_acls(),
             agent_tokens: agent_tokens.clone(),
             data_dir: config.data_dir.clone(),
             recovery: Authorizer::from_rules(recovery),
@@ -117,8 +128,8 @@ impl CatalogTokenResolver {
     /// cached is then denied instead of being granted everything, while cached tokens keep their
     /// permissions.
     pub(crate) fn with_fail_closed_down_policy(mut self) -> Self {
-        if self.config.down_policy == DownPolicy::Allow {
-            self.config.down_policy = DownPolicy::ExtendCache;
+        if self.down_policy == DownPolicy::Allow {
+            self.down_policy = DownPolicy::ExtendCache;
         }
         self
     }
@@ -152,9 +163,9 @@ impl CatalogTokenResolver {
     ) -> Option<Result<Authorizer, TokenError>> {
         let cache = self.catalog_cache.as_ref()?;
         let is_known = view.can_resolve_token_locally(secret);
-        match self.config.down_policy {
+        match self.down_policy {
             DownPolicy::Allow if !is_known => Some(Ok(Authorizer::allow_all())),
-            DownPolicy::Deny if self.config.token_ttl < cache.time_since_last_confirmation() => {
+            DownPolicy::Deny if self.token_ttl < cache.time_since_last_confirmation() => {
                 Some(Err(TokenError::Denied))
             }
             _ => (!is_known).then_some(Err(TokenError::Denied)),
@@ -188,9 +199,11 @@ impl CatalogTokenResolver {
             return result;
         }
         let (now, revision) = (clock::now(), view.table_revisions().acl);
+        let settings = self.agent_tokens.settings();
         let before = lock(&self.authorizers).get(secret.as_str()).cloned();
         if let Some(cached) = &before
             && cached.revision == revision
+            && cached.settings == settings
             && cached.expires.is_none_or(|expires| now < expires)
         {
             if let Some(counters) = counters {
@@ -204,7 +217,13 @@ impl CatalogTokenResolver {
         let grants = view.grants_for_secret(SecretHash::from_secret(secret.as_str()));
         let grants = grants.filter(|grants| !grants.is_expired(now));
         let expires = grants.as_ref().and_then(|grants| grants.expires);
-        let authorizer = grants.map(|grants| grants.build_authorizer(&self.rules));
+        let rules = RuleSettings {
+            datacenter: self.datacenter.clone(),
+            default: settings.default_policy,
+            enable_key_list_policy: settings.enable_key_list_policy,
+            missing_rules: self.missing_rules.clone(),
+        };
+        let authorizer = grants.map(|grants| grants.build_authorizer(&rules));
         // Reuse the previous authorizer instance if the permissions are unchanged. Cached DNS
         // answers are tied to that instance, and a new one would invalidate them.
         let authorizer = match (authorizer, before.and_then(|before| before.authorizer)) {
@@ -215,7 +234,8 @@ impl CatalogTokenResolver {
         if TOKENS_CACHED_MAX <= cached.len() {
             cached.clear();
         }
-        let entry = CachedAuthorizer { revision, expires, authorizer: authorizer.clone() };
+        let entry =
+            CachedAuthorizer { revision, settings, expires, authorizer: authorizer.clone() };
         cached.insert(Box::from(secret.as_str()), entry);
         authorizer.ok_or(TokenError::Unknown)
     }
@@ -227,13 +247,25 @@ impl TokenResolver for CatalogTokenResolver {
             // The DNS token is not measured, because that would slow down every query.
             Some(secret) if *principal == Principal::Dns => self.resolve_secret(&secret, None),
             Some(secret) => self.resolve_secret_and_record_metrics(&secret),
-            None if *principal == Principal::Dns => Ok(READS_ALL.clone()),
+            None if *principal == Principal::Dns && self.is_acl_enabled() => Ok(READS_ALL.clone()),
             None => Ok(Authorizer::allow_all()),
         }
     }
 
+    fn is_acl_enabled(&self) -> bool {
+        self.agent_tokens.settings().enabled
+    }
+
+    fn default_policy(&self) -> DefaultPolicy {
+        self.agent_tokens.settings().default_policy
+    }
+
+    fn depends_on_server_acls(&self) -> bool {
+        self.agent_tokens.settings().depends_on_servers
+    }
+
     fn needs_server_lookup(&self) -> bool {
-        self.catalog_cache.is_some()
+        self.catalog_cache.is_some() && self.is_acl_enabled()
     }
 
     fn fetch_token(&self, principal: &Principal) -> Option<TokenLookupFuture> {
@@ -266,15 +298,23 @@ impl TokenResolver for CatalogTokenResolver {
     }
 
     fn token_secret_for_principal(&self, principal: &Principal) -> Option<TokenSecret> {
+        let settings = self.agent_tokens.settings();
+        if !settings.enabled {
+            return None;
+        }
         let agent_tokens = self.agent_tokens.load();
         let secret = match principal {
             Principal::Agent => return None,
-            Principal::Dns if self.config.dns_reads_all => return None,
+            Principal::Dns if settings.dns_reads_all => return None,
             Principal::Token(secret) => Some(secret),
             Principal::Anonymous => agent_tokens.default.as_ref(),
             Principal::Dns => agent_tokens.dns.as_ref().or(agent_tokens.default.as_ref()),
         };
         Some(secret.cloned().unwrap_or_else(|| TokenSecret::new(ANONYMOUS_SECRET)))
+    }
+
+    fn file_services_secret(&self) -> Option<TokenSecret> {
+        self.agent_tokens.load().file_services.clone()
     }
 
     fn token_accessor(&self, principal: &Principal) -> Option<UuidText> {

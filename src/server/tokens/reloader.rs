@@ -1,8 +1,10 @@
-//! Applies the tokens of a reloaded configuration, if necessary after the servers have returned.
+//! Applies changes of the agent's own tokens. A reloaded token may have to wait for the servers.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_agent::Agent;
+use lictor_base::model::principal::TokenSecret;
 use lictor_base::supervise::in_current_sim_process;
 use lictor_config::AgentTokens;
 use lictor_state::acl::TokenResolver;
@@ -11,7 +13,7 @@ use tokio::task::JoinSet;
 use crate::tokens::AgentTokenStore;
 
 pub(crate) struct TokenReloader {
-    store: AgentTokenStore,
+    pub(crate) store: AgentTokenStore,
     resolver: Arc<dyn TokenResolver>,
     retry: JoinSet<()>,
 }
@@ -33,6 +35,17 @@ impl TokenReloader {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }));
+    }
+}
+
+/// Passes each new token for services from files to the agent that registers them. Never returns.
+pub(crate) async fn forward_service_token(store: AgentTokenStore, agent: Agent) {
+    loop {
+        let changed = store.watch();
+        let secret = store.load().file_services.clone();
+        // This fails only during shutdown.
+        let _ = agent.set_service_token(secret.as_ref().map_or("", TokenSecret::as_str)).await;
+        changed.await;
     }
 }
 

@@ -5,7 +5,8 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::uuid_text::UuidText;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::acl::{
-    AgentTokenKind, Authorizer, TokenChangeFuture, TokenError, TokenLookupFuture, TokenResolver,
+    AgentTokenKind, Authorizer, DefaultPolicy, TokenChangeFuture, TokenError, TokenLookupFuture,
+    TokenResolver,
 };
 
 use crate::tokens::{CatalogTokenResolver, watch};
@@ -54,8 +55,20 @@ impl TokenResolver for SecondaryTokenResolver {
         }
     }
 
+    fn is_acl_enabled(&self) -> bool {
+        self.local.is_acl_enabled()
+    }
+
+    fn default_policy(&self) -> DefaultPolicy {
+        self.local.default_policy()
+    }
+
+    fn depends_on_server_acls(&self) -> bool {
+        self.local.depends_on_server_acls()
+    }
+
     fn needs_server_lookup(&self) -> bool {
-        true
+        self.is_acl_enabled()
     }
 
     fn fetch_token(&self, principal: &Principal) -> Option<TokenLookupFuture> {
@@ -107,6 +120,10 @@ impl TokenResolver for SecondaryTokenResolver {
 
     fn token_secret_for_principal(&self, principal: &Principal) -> Option<TokenSecret> {
         self.local.token_secret_for_principal(principal)
+    }
+
+    fn file_services_secret(&self) -> Option<TokenSecret> {
+        self.local.file_services_secret()
     }
 
     fn token_accessor(&self, principal: &Principal) -> Option<UuidText> {

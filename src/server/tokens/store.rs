@@ -1,4 +1,5 @@
-//! Stores the tokens that this agent uses itself, whether they are configured or set at runtime.
+//! Stores the tokens that this agent uses itself, whether they are configured or set at runtime,
+//! and the ACL settings that decide whether it uses them.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -11,8 +12,8 @@ use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::acl::{AgentTokenKind, TokenError, TokenResolver};
 use tokio::sync::watch;
 
-use crate::tokens::file;
 use crate::tokens::validity::resolve_token;
+use crate::tokens::{AclSettings, file};
 
 /// This agent's own tokens. Clones share the same state.
 #[derive(Clone)]
@@ -20,6 +21,7 @@ pub(crate) struct AgentTokenStore(Arc<AgentTokenStoreInner>);
 
 struct AgentTokenStoreInner {
     current: ArcSwap<AgentTokens>,
+    settings: ArcSwap<AclSettings>,
     /// The tokens that were set through the API. The lock also orders the changes of `current`.
     from_api: Mutex<AgentTokens>,
     /// The configured tokens as of the last reload that applied each.
@@ -45,6 +47,7 @@ impl AgentTokenStore {
         let current = ArcSwap::from_pointee(tokens);
         Self(Arc::new(AgentTokenStoreInner {
             current,
+            settings: ArcSwap::from_pointee(AclSettings::from_config(config)),
             from_api: Mutex::new(from_api),
             configured: Mutex::new(config.acl.tokens.clone()),
             changes: watch::Sender::new(()),
@@ -54,6 +57,17 @@ impl AgentTokenStore {
 
     pub(crate) fn load(&self) -> Guard<Arc<AgentTokens>> {
         self.0.current.load()
+    }
+
+    pub(crate) fn settings(&self) -> AclSettings {
+        **self.0.settings.load()
+    }
+
+    pub(super) fn set_settings(&self, settings: AclSettings) {
+        if settings != self.settings() {
+            self.0.settings.store(Arc::new(settings));
+            self.0.changes.send_replace(());
+        }
     }
 
     /// Returns a future that completes at the next change after this call.
@@ -66,29 +80,41 @@ impl AgentTokenStore {
         }
     }
 
-    /// Returns the identity under which a client agent with ACLs sends a write to a server.
+    /// Returns the identity under which a client agent sends a write to a server. As in Consul, the
+    /// agent's own writes use the `agent` token, or else the `default` token.
     pub(crate) fn principal_with_agent_token(&self, principal: &Principal) -> Principal {
-        let anonymous = || TokenSecret::new(ANONYMOUS_SECRET);
-        Principal::Token(self.secret_for(principal).unwrap_or_else(anonymous))
-    }
-
-    /// As in Consul, the agent's own writes use the `agent` token, or else the `default` token.
-    pub(crate) fn secret_for(&self, principal: &Principal) -> Option<TokenSecret> {
-        let tokens = self.load();
-        match principal {
-            Principal::Agent => tokens.agent.as_ref().or(tokens.default.as_ref()).cloned(),
-            Principal::Anonymous | Principal::Dns => tokens.default.clone(),
-            Principal::Token(secret) => Some(secret.clone()),
+        if !self.settings().enabled {
+            return principal.clone();
         }
+        let tokens = self.load();
+        let secret = match principal {
+            Principal::Agent => tokens.agent.as_ref().or(tokens.default.as_ref()),
+            Principal::Anonymous | Principal::Dns => tokens.default.as_ref(),
+            Principal::Token(secret) => Some(secret),
+        };
+        Principal::Token(secret.cloned().unwrap_or_else(|| TokenSecret::new(ANONYMOUS_SECRET)))
     }
 
-    /// Returns the configured token for this agent's writes and, if `has_dns_token`, that for DNS.
-    pub(crate) fn hash_agent_and_dns_tokens(&self, has_dns_token: bool) -> Vec<SecretHash> {
+    /// Returns the tokens that this agent uses for its writes and for DNS.
+    pub(crate) fn hash_agent_and_dns_tokens(&self) -> Vec<SecretHash> {
+        let settings = self.settings();
+        if !settings.enabled {
+            return Vec::new();
+        }
         let tokens = self.load();
         let default = tokens.default.as_ref();
-        let dns = if has_dns_token { tokens.dns.as_ref().or(default) } else { None };
+        let dns = if settings.dns_reads_all { None } else { tokens.dns.as_ref().or(default) };
         let secrets = tokens.agent.as_ref().or(default).into_iter().chain(dns);
         secrets.map(|secret| SecretHash::from_secret(secret.as_str())).collect()
+    }
+
+    /// Returns the token for services from files that applies once `after` has been reloaded.
+    pub(crate) fn file_services_after_reload(&self, after: &AgentTokens) -> Option<TokenSecret> {
+        let is_unchanged = lock(&self.0.configured).file_services == after.file_services;
+        if is_unchanged {
+            return self.load().file_services.clone();
+        }
+        after.file_services.clone().or_else(|| lock(&self.0.from_api).file_services.clone())
     }
 
     /// Applies the tokens whose configured value has changed. The others keep any value from the API.

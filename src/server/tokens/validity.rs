@@ -39,6 +39,9 @@ pub(crate) async fn report_invalid_tokens(catalog: CatalogAccess) {
 
 /// Returns each token that is set, with the problem to raise if it is unknown.
 fn list_own_tokens(catalog: &CatalogAccess) -> Vec<(Principal, AgentProblem)> {
+    if !catalog.resolver.is_acl_enabled() {
+        return Vec::new();
+    }
     let tokens = catalog.tokens.load();
     let describe = |key, own: &Option<TokenSecret>, effect| {
         let secret = own.as_ref().or(tokens.default.as_ref())?.clone();

@@ -23,10 +23,15 @@ pub(super) fn watch_token(
     local: &CatalogTokenResolver,
     primary: Option<&CatalogTokenResolver>,
 ) -> Option<TokenChangeFuture> {
-    let register = |it: &CatalogTokenResolver| it.reader.register_waiter(vec![Topic::Acl]);
-    let (mut local_acls, mut primary_acls) = (register(local), primary.map(register));
     let agent_tokens = local.agent_tokens.watch();
-    let secret = SecretHash::from_secret(tokens.token_secret_for_principal(principal)?.as_str());
+    let Some(secret) = tokens.token_secret_for_principal(principal) else {
+        // The principal needs a token as soon as the agent adopts stricter settings.
+        return if local.may_adopt_acls { Some(Box::pin(agent_tokens)) } else { None };
+    };
+    let secret = SecretHash::from_secret(secret.as_str());
+    let register = |it: &CatalogTokenResolver| it.reader.register_waiter(vec![Topic::Acl]);
+    let mut local_acls = register(local);
+    let mut primary_acls = primary.map(register);
     // The servers send no updates for a token that is not cached.
     let retry = tokens.fetch_token(principal).map(|_| RETRY_INTERVAL);
     let resolvers = std::iter::once(local).chain(primary);
@@ -61,11 +66,11 @@ fn time_until_expiry(view: &View, secret: SecretHash, now: Now) -> Option<Durati
 /// loss of the servers nor their return changes the cache.
 fn time_until_denial(resolver: &CatalogTokenResolver, secret: SecretHash) -> Option<Duration> {
     let cache = resolver.catalog_cache.as_ref()?;
-    let applies = resolver.config.down_policy == DownPolicy::Deny
+    let applies = resolver.down_policy == DownPolicy::Deny
         && resolver.reader.load().can_resolve_token_locally(secret);
     applies.then(|| {
         let age = cache.time_since_last_confirmation();
-        resolver.config.token_ttl.saturating_sub(age).max(DENIAL_INTERVAL_MIN)
+        resolver.token_ttl.saturating_sub(age).max(DENIAL_INTERVAL_MIN)
     })
 }
 

@@ -114,18 +114,6 @@ impl Authorizer {
             )
     }
 
-    /// Returns whether `other` denies by default, and this authorizer allows all that it allows.
-    /// `only` limits the comparison to one kind of resource.
-    #[must_use]
-    pub fn extends(&self, other: &Self, only: Option<NamedResource>) -> bool {
-        let AuthorizerKind::Rules(other) = &other.0 else { return false };
-        other.default == DefaultPolicy::Deny
-            && match &self.0 {
-                AuthorizerKind::AllowAll => true,
-                AuthorizerKind::Rules(own) => own.includes(other, only),
-            }
-    }
-
     /// Returns `previous` if it has the same rules as `self`, and otherwise `self`. Caches compare
     /// authorizers by pointer, so reusing `previous` keeps their entries valid.
     #[must_use]

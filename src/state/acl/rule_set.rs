@@ -348,20 +348,6 @@ impl RuleSet {
         self.allows_by_rule_or_default(rule, required, || None)
     }
 
-    /// Returns whether these rules grant all that `other` grants, if both deny by default.
-    pub(in crate::acl) fn includes(&self, other: &Self, only: Option<NamedResource>) -> bool {
-        use NamedResource::{Agent, Event, Key, Node, Query, Service, Session};
-        let includes_named =
-            |kind| self.rules_for_resource(kind).includes(other.rules_for_resource(kind));
-        if let Some(kind) = only {
-            return includes_named(kind);
-        }
-        let cluster =
-            [(self.acl, other.acl), (self.keyring, other.keyring), (self.operator, other.operator)];
-        [Agent, Event, Key, Node, Query, Service, Session].into_iter().all(includes_named)
-            && cluster.into_iter().all(|(own, other)| other <= own.or(Some(AccessLevel::Deny)))
-    }
-
     fn cluster_resource_access(&self, kind: ClusterResource) -> Option<AccessLevel> {
         match kind {
             // Without an `acl` rule, deny access instead of using the default policy. Otherwise a

@@ -43,18 +43,6 @@ impl ResourceRules {
         }
     }
 
-    /// Returns whether these rules grant all that `other` grants, if both deny by default. The access
-    /// level only changes at the subject of a rule, so it suffices to compare those.
-    pub(in crate::acl) fn includes(&self, other: &Self) -> bool {
-        let is_included = |access: fn(&Self, &[u8]) -> Option<AccessLevel>, name: &[u8]| {
-            access(other, name) <= access(self, name).or(Some(AccessLevel::Deny))
-        };
-        [self, other].iter().all(|rules| {
-            rules.exact.keys().all(|name| is_included(Self::access_level_for_name, name))
-                && rules.prefix.keys().all(|name| is_included(Self::longest_prefix_access, name))
-        })
-    }
-
     /// Converts the rules back to the form used in policies.
     pub(in crate::acl) fn to_acl_rules(
         &self,

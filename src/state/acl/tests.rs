@@ -315,21 +315,3 @@ fn is_same_compares_identity() {
     assert!(one.is_clone_of(&one.clone()) && all.is_clone_of(&Authorizer::allow_all()));
     assert!(!one.is_clone_of(&other) && !one.is_clone_of(&all) && !all.is_clone_of(&one));
 }
-
-#[test]
-fn token_extends_another_only_if_no_name_loses_access() {
-    let parse = |rules: &str| Authorizer::from_rules(parse_rule_set(&rules.replace(';', "\n")));
-    for (own, other, extends) in [
-        ("key a read", "", true),
-        ("key_prefix a write", "key_prefix ab read; key a read; key b deny", true),
-        ("key_prefix a read; key ab deny", "key_prefix a read; key_prefix ab deny", true),
-        ("key_prefix a write; key ab deny", "key_prefix a read", false),
-        ("key_prefix a write; key_prefix ab read", "key_prefix a write", false),
-        ("key a write", "key_prefix a read", false),
-        ("key a write", "service a read", false),
-        ("operator read", "operator write", false),
-        ("key a write", "default allow", false),
-    ] {
-        assert_eq!(parse(own).extends(&parse(other), None), extends, "{own} against {other}");
-    }
-}

@@ -8,7 +8,7 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
-use crate::acl::Authorizer;
+use crate::acl::{Authorizer, DefaultPolicy};
 
 /// A future that completes when a token's permissions have been fetched from a lictor server.
 pub type TokenLookupFuture = Pin<Box<dyn Future<Output = Result<(), TokenError>> + Send>>;
@@ -29,6 +29,17 @@ pub trait TokenResolver: Send + Sync + 'static {
         true
     }
 
+    /// Returns the decision for a request that matches no rule, which is `Allow` without ACLs.
+    fn default_policy(&self) -> DefaultPolicy {
+        DefaultPolicy::Allow
+    }
+
+    /// Returns whether this is a client agent whose servers have enabled its ACLs, or may still do
+    /// so. Such an agent may hold definitions from callers that it has not authorized.
+    fn depends_on_server_acls(&self) -> bool {
+        false
+    }
+
     /// Returns whether this agent may have to fetch a token from a lictor server, with
     /// `fetch_token`, before it can authorize a request.
     fn needs_server_lookup(&self) -> bool {
@@ -47,7 +58,8 @@ pub trait TokenResolver: Send + Sync + 'static {
         None
     }
 
-    /// Returns a future that completes when one of the agent's own tokens is set or cleared.
+    /// Returns a future that completes when one of the agent's own tokens is set or cleared, or
+    /// when its ACL settings change.
     fn watch_agent_tokens(&self) -> Option<TokenChangeFuture> {
         None
     }
@@ -62,21 +74,9 @@ pub trait TokenResolver: Send + Sync + 'static {
         None
     }
 
-    /// On a client agent without ACLs, returns the secret that the servers may need for `principal`,
-    /// because they may deny by default. Its use must not break what works anonymously.
-    fn fallback_secret(&self, _principal: &Principal) -> Option<TokenSecret> {
+    /// Returns the secret of the agent's token for services from files and containers, if it has one.
+    fn file_services_secret(&self) -> Option<TokenSecret> {
         None
-    }
-
-    /// Returns whether this is a client agent without ACLs whose servers are known to deny by default.
-    fn has_denying_servers(&self) -> bool {
-        false
-    }
-
-    /// Returns the identities under which a write is sent until one is not denied, for `candidates`
-    /// in the order of preference. Only a client agent without ACLs changes the list.
-    fn list_writers(&self, candidates: &[Principal]) -> Vec<Principal> {
-        candidates.to_vec()
     }
 
     /// Returns the accessor ID of the token that applies to `principal`, if this agent knows it.

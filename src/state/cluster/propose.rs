@@ -11,7 +11,7 @@ use lictor_base::model::session::SessionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::acl::{Denial, TokenResolver};
+use crate::acl::Denial;
 use crate::catalog::{Command, CommandLevel, Reply};
 use crate::cluster::{ClusterStatus, LeaderContact, Leadership, PeerChange, ReadConsistency};
 
@@ -116,16 +116,12 @@ impl dyn Proposer {
     /// denied.
     pub fn propose_until_allowed<'a>(
         &'a self,
-        tokens: &dyn TokenResolver,
-        mut author: Author,
-        candidates: &[Principal],
+        author: Author,
+        candidates: &'a [Principal],
         command: Command,
     ) -> ProposeFuture<'a, Reply> {
-        let writers = tokens.list_writers(candidates);
-        let caller = author.caller.take().map(|it| tokens.list_writers(&[(&it).into()]));
-        author.caller = caller.and_then(|it| it.first().map(Into::into));
         Box::pin(async move {
-            let (last, others) = writers.split_last().ok_or(ProposeError::Denied)?;
+            let (last, others) = candidates.split_last().ok_or(ProposeError::Denied)?;
             for writer in others {
                 match self.propose_from(author.clone(), writer, command.clone()).await {
                     Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => {}
@@ -134,15 +130,6 @@ impl dyn Proposer {
             }
             self.propose_from(author, last, command).await
         })
-    }
-
-    /// Proposes a command that needs only the agent's own rights.
-    pub fn propose_as_agent<'a>(
-        &'a self,
-        tokens: &dyn TokenResolver,
-        command: Command,
-    ) -> ProposeFuture<'a, Reply> {
-        self.propose_until_allowed(tokens, Author::default(), &[Principal::Agent], command)
     }
 }
 

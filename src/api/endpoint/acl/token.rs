@@ -161,7 +161,7 @@ pub(super) async fn get_token(api: Api, call: ApiCall) -> Result<Response, ApiEr
         token: token_json,
         expanded_policies: policies.iter().map(PolicyJson::new).collect(),
         expanded_roles: roles.map(|role| RoleJson::new(&view, role)).collect(),
-        default_policy: api.options.acl_default_policy.as_str(),
+        default_policy: api.services.tokens.default_policy().as_str(),
         down_policy: match api.options.acl_down_policy {
             DownPolicy::Allow => "allow",
             DownPolicy::Deny => "deny",

@@ -48,7 +48,7 @@ pub(crate) async fn register_check(
     let decoded = lictor_config::check_from_json(&body);
     let mut definition = decoded.map_err(|error| ApiError::Invalid(error.to_string()))?;
     if definition.token.is_empty() {
-        call.store_secret(&api, &mut definition.token, &mut definition.unverified_token);
+        definition.token = call.secret_for_definition(&api);
     }
     api.services.agent.on_behalf_of(&call.principal, &call.acl).register_check(definition).await?;
     Ok(empty_ok_response())

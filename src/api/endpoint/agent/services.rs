@@ -98,7 +98,7 @@ pub(crate) async fn register_service(
     if definition.token.is_empty() {
         // The definition has no token, so the agent will use the caller's token to sync this
         // service to the catalog. The same permission is needed for both registrations.
-        call.store_secret(&api, &mut definition.token, &mut definition.unverified_token);
+        definition.token = call.secret_for_definition(&api);
     }
     for check in &mut definition.checks {
         check.set_default_alias_token(&definition.token);

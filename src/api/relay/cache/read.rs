@@ -102,7 +102,6 @@ impl CachedRead {
         let key = CacheKey {
             target,
             secret: None,
-            fallback_secret: None,
             accepts_gzip: client_accepts_gzip(&head.headers),
             client: is_query.then(|| client_address(&head.headers, peer)),
             kv_path,
@@ -136,7 +135,6 @@ impl CachedRead {
     pub(super) fn select_token(&mut self) -> TokenWatch {
         let default = || self.api.services.tokens.token_secret_for_principal(&Principal::Anonymous);
         self.key.secret = self.principal.secret().map(TokenSecret::new).or_else(default);
-        self.key.fallback_secret = self.api.services.tokens.fallback_secret(&Principal::Anonymous);
         self.watch_token()
     }
 
@@ -180,7 +178,6 @@ impl CachedRead {
             head.headers.insert(TOOL_HEADER, HeaderValue::from_static("cache"));
         }
         let mut agent = local_agent_forwarding_info(&self.api, self.api.services.rules.load_full());
-        agent.fallback_secret.clone_from(&self.key.fallback_secret);
         agent.has_token_changed = self.has_token_changed;
         build_forwarded_request_head(&agent, self.key.client.unwrap_or(self.peer), &head)
     }

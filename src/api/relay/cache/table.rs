@@ -26,8 +26,6 @@ pub(super) struct CacheKey {
     /// The path and the sorted parameters, without `index`, `wait` and `token`.
     pub(super) target: String,
     pub(super) secret: Option<TokenSecret>,
-    /// The default token of an agent without ACLs.
-    pub(super) fallback_secret: Option<TokenSecret>,
     pub(super) accepts_gzip: bool,
     /// Set for a prepared query, whose definition may sort by the client's address.
     pub(super) client: Option<IpAddr>,

@@ -139,8 +139,20 @@ impl MemberTags {
     /// The tag of a member whose ACLs are enabled and allow by default. Older versions lack it.
     pub const ACLS_ALLOW: &str = "acls_allow";
 
+    /// The tag of a server that denies by default and has `acl.enable_key_list_policy`.
+    pub const ACLS_KEY_LIST: &str = "acls_key_list";
+
+    /// The tag of a server that denies by default and lacks `acl.dns_reads_all`.
+    pub const ACLS_DNS_TOKEN: &str = "acls_dns_token";
+
     /// The tags that the API omits.
-    pub const INTERNAL: [&str; 3] = [Self::PROBLEMS, Self::NOTICES, Self::ACLS_ALLOW];
+    pub const INTERNAL: [&str; 5] = [
+        Self::PROBLEMS,
+        Self::NOTICES,
+        Self::ACLS_ALLOW,
+        Self::ACLS_KEY_LIST,
+        Self::ACLS_DNS_TOKEN,
+    ];
 
     /// The tag that a member has only while its host lacks its advertised address.
     pub const ADDRESS_LOST: &str = "address_lost";

@@ -80,6 +80,5 @@ fn check_definition(probe: Probe) -> CheckDefinition {
         output_bytes_max: None,
         deregister_after: Some(Duration::from_secs(60)),
         token: String::new(),
-        unverified_token: String::new(),
     }
 }
