@@ -31,9 +31,7 @@ use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadOutcome};
-use lictor_state::acl::{
-    AclsDisabled, Authorizer, DefaultPolicy, Denial, MissingRule, TokenResolver,
-};
+use lictor_state::acl::{AclsDisabled, Authorizer, Denial, MissingRule, TokenResolver};
 use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::authorize::WriteAuthorizer;
 use lictor_state::catalog::command::NodeAttributes;
@@ -493,7 +491,12 @@ impl TestApi {
 
     /// Sends a request from the given client address.
     pub async fn send_from(&self, client: [u8; 4], request: Request<Body>) -> Response<Body> {
-        self.router.respond(request, HttpCaller { client: client.into(), agent: None }).await
+        self.router
+            .respond(
+                request,
+                HttpCaller { client: client.into(), loopback_port: None, agent: None },
+            )
+            .await
     }
 }
 

@@ -96,7 +96,7 @@ use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadOutcome, UiSettings};
 use lictor_state::acl::stored::SecretHash;
-use lictor_state::acl::{Authorizer, DefaultPolicy, MissingRule, TokenResolver};
+use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
 use lictor_state::audit::Auditor;
 use lictor_state::catalog::archive::RecoverySettings;
 use lictor_state::catalog::selection::DnsProfile;
@@ -410,6 +410,8 @@ pub struct ApiServices {
 pub struct HttpCaller {
     /// The IP address of the connected peer.
     pub client: IpAddr,
+    /// The listener's port, if the request arrived as plain HTTP at a loopback address.
+    pub loopback_port: Option<u16>,
     /// The agent that forwarded the request on behalf of its own client, if any.
     pub agent: Option<Arc<RelayingAgent>>,
 }

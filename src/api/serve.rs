@@ -38,6 +38,7 @@ use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::params::{QueryParams, decode_percent_lossy};
 use crate::request::principal::{has_token, path_ignores_invalid_token, principal_from_head};
 use crate::request::rate::{RateClass, RequestLimiter, check_route_rate};
+use crate::request::rebinding::TrustedHosts;
 use crate::request::{cross_site, unread_body};
 use crate::response::chunked::{ChunkedList, produce_chunks_on_read_pool};
 use crate::response::{DEFAULT_ACL_POLICY, budget, gzip, translate};
@@ -55,6 +56,8 @@ pub struct HttpRules {
     pub response_headers: HeaderMap,
     /// Networks from which clients may write. If empty, all clients may write.
     pub write_networks: Vec<IpNet>,
+    /// The host names under which the API answers on loopback.
+    pub trusted_hosts: TrustedHosts,
     /// Whether paths may contain control characters.
     pub allows_unprintable: bool,
     /// Whether `?cached` is honored.
@@ -73,6 +76,7 @@ impl Default for HttpRules {
             blocked_prefixes: Vec::new(),
             response_headers: HeaderMap::new(),
             write_networks: Vec::new(),
+            trusted_hosts: TrustedHosts::default(),
             allows_unprintable: false,
             allows_cached: true,
             kv_fallback_prefixes: Vec::new(),

@@ -11,7 +11,6 @@ use lictor_base::model::number::Priority;
 use lictor_base::model::principal::TokenSecret;
 
 use crate::build::report_error_at_key;
-use crate::config::Config;
 use crate::definition::service::{LOCALITY_SCHEMA, read_locality};
 use crate::dns::primary::labeled_blocks;
 use crate::error::ConfigError;
@@ -56,13 +55,12 @@ pub struct KubernetesConfig {
 pub(crate) fn read_kubernetes_clusters(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
-    config: &Config,
 ) -> Vec<KubernetesConfig> {
     let mut clusters: Vec<KubernetesConfig> = Vec::new();
     for block in labeled_blocks(root, "kubernetes") {
         let error = match NodeName::new(&block.key) {
             Ok(node) if clusters.iter().all(|it| it.node != node) => {
-                clusters.push(read_cluster(diagnostics, node, &block.value, config));
+                clusters.push(read_cluster(diagnostics, node, &block.value));
                 continue;
             }
             Ok(node) => format!("two `kubernetes` blocks are named `{node}`"),
@@ -77,7 +75,6 @@ fn read_cluster(
     diagnostics: &mut Diagnostics,
     node: NodeName,
     block: &ConfigValue,
-    config: &Config,
 ) -> KubernetesConfig {
     let text = |key| Some(read::get_str(block, key).trim()).filter(|text| !text.is_empty());
     let server = text("server").map(|url| url.trim_end_matches('/').to_owned());

@@ -157,7 +157,8 @@ impl WatchRunner {
             let _ = write!(uri, "&{name}={}", encode(value.as_deref().unwrap_or_default()));
         }
         let request = Request::get(uri).header("x-consul-token", &watch.token).body(Body::empty());
-        let caller = HttpCaller { client: Ipv4Addr::LOCALHOST.into(), agent: None };
+        let caller =
+            HttpCaller { client: Ipv4Addr::LOCALHOST.into(), loopback_port: None, agent: None };
         let (head, body) = self
             .api
             .respond(request.map_err(|error| error.to_string())?, caller)

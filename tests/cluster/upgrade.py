@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Upgrades a cluster one agent at a time and rolls it back, while clients write, read and query DNS. A second
+"""Upgrades all agents but one server and rolls them back, while clients write, read and query DNS. A complete
 upgrade then checks that a failover hold of the old version stays in effect.
 
     cargo build
@@ -82,9 +82,9 @@ class Rollout:
         expect = 0 if agent in self.client_agents else len(self.cluster.servers)
         agent.start(expect, [f"{server.address}:{server.serf}" for server in self.cluster.servers])
 
-    def change_servers(self, binary, version):
+    def change_servers(self, servers, binary, version):
         """Each server leads before and after its change, so that both versions replicate to each other."""
-        for server in self.cluster.servers:
+        for server in servers:
             self.make_leader(server)
             self.verify(server, f"{server.name} leads before it changes to {version}")
             self.replace(server, binary)
@@ -246,10 +246,12 @@ def upgrade_and_roll_back(old, new, seed, directory):
     configure(cluster.servers + client_agents, old, directory)
     with contextlib.ExitStack() as cleanup:
         rollout = Rollout(cluster, client_agents, seed, cleanup)
-        rollout.change_servers(new, "new")
+        # A rollback is possible only until the last server is upgraded.
+        servers = cluster.servers[:-1]
+        rollout.change_servers(servers, new, "new")
         rollout.change_client_agents(new, "new")
         # The servers go first again, so that new client agents also meet old servers.
-        rollout.change_servers(old, "old")
+        rollout.change_servers(servers, old, "old")
         rollout.change_client_agents(old, "old")
         rollout.upgrade_with_hold(new)
         return rollout.finish()

@@ -79,6 +79,7 @@ fn store_limits() -> Vec<(&'static str, String)> {
 fn token_limits() -> Vec<(&'static str, String)> {
     vec![
         ("token name or `TokenNameFormat`", format_bytes(max::TOKEN_NAME_BYTES_MAX)),
+        ("removed tokens that the cluster remembers", format_count(max::REMOVED_TOKENS_MAX)),
         ("stored join tokens", format_count(max::JOIN_TOKENS_MAX)),
         ("retention of an expired join token", format_time(max::JOIN_TOKEN_RETENTION)),
     ]

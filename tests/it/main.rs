@@ -94,6 +94,8 @@ mod release_files;
 mod runners;
 mod tidy;
 
+mod rebinding;
+
 mod recipes;
 
 mod tls;

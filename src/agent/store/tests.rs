@@ -143,3 +143,20 @@ fn nothing_is_written_without_data_dir() {
     assert!(store.check_states_path().is_none());
     assert!(persisted.services.is_empty());
 }
+
+#[test]
+fn unverified_token_of_an_earlier_release_becomes_the_definitions_token() {
+    let dir = tempfile::tempdir().unwrap();
+    let definitions = dir.path().join("agent/definitions");
+    fs::create_dir_all(&definitions).unwrap();
+    let files = [
+        r#"{"service":{"id":"web","name":"web","token":"","unverified_token":"one"}}"#,
+        r#"{"check":{"id":"c","name":"c","probe":"Maintenance","unverified_token":"two"}}"#,
+    ];
+    for (number, kept) in (1..).zip(files) {
+        let path = super::definition_file(&definitions, number);
+        fs::write(path, format!(r#"{{"version":1,"kept":{kept}}}"#)).unwrap();
+    }
+    let (_, persisted) = AgentStore::open(Some(dir.path())).unwrap();
+    assert_eq!([&persisted.services[0].token, &persisted.checks[0].token], ["one", "two"]);
+}

@@ -23,4 +23,6 @@ pub mod filter;
 
 pub mod rate;
 
+pub mod rebinding;
+
 pub(crate) mod audit;

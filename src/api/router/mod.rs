@@ -19,6 +19,7 @@ use crate::error::ApiError;
 use crate::not_found::{handle_unknown_path, redirect_keeping_query};
 use crate::request::call::ApiCall;
 use crate::request::rate::RateClass;
+use crate::request::rebinding::{FOREIGN_HOST_ERROR, is_foreign_host};
 use crate::request_log::RequestLog;
 use crate::serve::serve_request;
 use crate::telemetry::RouteTimers;
@@ -190,6 +191,9 @@ impl HttpService for Router {
         // A path without a route is answered directly, without access checks, latency metrics or
         // compression.
         let future: ResponseFuture = match self.match_path(path) {
+            _ if is_foreign_host(&self.api, request.headers(), &caller) => {
+                Box::pin(std::future::ready(FOREIGN_HOST_ERROR.into_response()))
+            }
             Some(RouteMatch::Route(route)) => {
                 Box::pin(serve_request(&self.api, route, request, caller))
             }

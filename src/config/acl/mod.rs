@@ -166,17 +166,16 @@ fn read_default_and_down_policy(
     keys: [&str; 2],
     config: &mut AclConfig,
 ) {
-    // Like Consul, accept any value while ACLs are disabled. A client agent still needs a valid
-    // `down_policy`, because it may adopt the ACLs of its servers.
-    let mut ignored = Diagnostics::default();
-    let diagnostics = if config.enabled { diagnostics } else { &mut ignored };
     let [default_key, down_key] = keys;
     config.is_default_policy_set |= !read::get_str(object, default_key).is_empty();
+    if !config.enabled {
+        // Like Consul, ignore the default policy and the down policy while ACLs are disabled.
+        return;
+    }
     match read::get_str(object, default_key).to_ascii_lowercase().as_str() {
         "" => {}
         "allow" => config.default_policy = DefaultPolicy::Allow,
-        "deny" if config.enabled => config.default_policy = DefaultPolicy::Deny,
-        "deny" => {}
+        "deny" => config.default_policy = DefaultPolicy::Deny,
         other => {
             let text = format!("`{default_key}` cannot be `{other}`; write `allow` or `deny`");
             report_error_at_key(diagnostics, object, default_key, &text);

@@ -78,7 +78,7 @@ pub(crate) fn build_config(
     read_services_and_checks(diagnostics, root, &mut config);
     config.containers = containers::read_container_config(diagnostics, root);
     external_checks::apply(diagnostics, root, &mut config);
-    config.kubernetes = kubernetes::read_kubernetes_clusters(diagnostics, root, &config);
+    config.kubernetes = kubernetes::read_kubernetes_clusters(diagnostics, root);
     config.watches = watch::read_watches(diagnostics, root);
     validate_interdependent_settings(diagnostics, root, &mut config);
     config

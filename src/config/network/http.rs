@@ -45,6 +45,8 @@ pub struct HttpConfig {
     pub response_headers: BTreeMap<String, String>,
     /// Networks allowed to send write requests. Empty means all networks.
     pub allow_write_from: Vec<IpNet>,
+    /// Additional lowercase host names for requests on loopback. They may begin with `*.`.
+    pub allowed_hosts: Vec<String>,
     /// Maximum size of the request line and headers.
     pub header_bytes_max: usize,
     /// Whether request paths may contain control characters.
@@ -61,6 +63,7 @@ impl Default for HttpConfig {
             blocked_endpoints: Vec::new(),
             response_headers: BTreeMap::new(),
             allow_write_from: Vec::new(),
+            allowed_hosts: Vec::new(),
             header_bytes_max: HTTP_HEAD_BYTES_MAX,
             allows_unprintable: false,
             use_cache: true,
@@ -102,6 +105,27 @@ pub(crate) fn read_http_addresses(
     })
 }
 
+fn read_allowed_hosts(diagnostics: &mut Diagnostics, http: &ConfigValue) -> Vec<String> {
+    let mut hosts = Vec::new();
+    for host in read::get_strings(http, "allowed_hosts") {
+        let pattern = host.strip_suffix('.').unwrap_or(&host).to_ascii_lowercase();
+        let is_label = |label: &str| {
+            !label.is_empty()
+                && label.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
+        };
+        if pattern.strip_prefix("*.").unwrap_or(&pattern).split('.').all(is_label) {
+            hosts.push(pattern);
+        } else {
+            let text = format!(
+                "{host:?} in `allowed_hosts` is not a host name; write a name such as \
+                 `consul.example.com` or `*.example.com`, without a scheme or a port"
+            );
+            report_error_at_key(diagnostics, http, "allowed_hosts", &text);
+        }
+    }
+    hosts
+}
+
 /// Reads `http_config` and `unix_sockets`.
 pub(crate) fn read_http_config(
     diagnostics: &mut Diagnostics,
@@ -116,6 +140,7 @@ pub(crate) fn read_http_config(
         config.http.blocked_endpoints = read_blocked_endpoints(diagnostics, http);
         config.http.response_headers.extend(read_headers(diagnostics, http, "response_headers"));
         config.http.allow_write_from = read_allow_write_http_from(diagnostics, http);
+        config.http.allowed_hosts = read_allowed_hosts(diagnostics, http);
         set_if_some(&mut config.http.use_cache, read::get_bool(http, "use_cache"));
         // Clients drop the leading slash of a key too.
         let prefixes = read::get_strings(http, "kv_fallback_prefixes").into_iter();

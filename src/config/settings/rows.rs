@@ -265,6 +265,8 @@ settings! {
         "http_config.block_endpoints": Texts, "none", Reload;
         /// networks allowed to send write requests
         "http_config.allow_write_http_from": Texts, "all", Reload;
+        /// further [host names](security.md#websites) for requests on loopback, such as `*.example.com`
+        "http_config.allowed_hosts": Texts, "none", Reload;
         /// headers added to every response
         "http_config.response_headers": Map, "none", Reload;
         /// name of `http_config.response_headers` before Consul 1.0
@@ -513,9 +515,9 @@ settings! {
     }
 
     "Access control" {
-        /// enable ACLs
+        /// enable ACLs; a client agent also [adopts those of its servers](acls.md#client-agents)
         "acl.enabled": Bool, "`false`", Restart;
-        /// policy when no rule matches: `allow` or `deny`
+        /// policy when no rule matches: `allow` or `deny`; a new server with ACLs must set it
         "acl.default_policy": Text, "`allow`", Restart;
         /// log and count the [rules that `deny` would require](acls.md#from-allow-to-deny)
         "acl.log_missing_rules": Bool, "`false`", Restart => log_missing_rules: bool, "ACLLogMissingRules";

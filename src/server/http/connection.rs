@@ -39,6 +39,7 @@ pub(super) async fn serve_connection(
     _permit: ConnectionPermit,
     server: HttpServerContext,
 ) {
+    let loopback_port = incoming.loopback_port();
     // Boxed, so that the state of the TLS handshake is freed once the connection is open.
     let opening = Box::pin(server.stop.run_until_cancelled(incoming.handshake_for_api()));
     let stream = match opening.await {
@@ -51,7 +52,7 @@ pub(super) async fn serve_connection(
         }
         Some(Ok(None)) | None => return,
     };
-    let service = ApiService::new(peer_address, &server);
+    let service = ApiService::new(peer_address, loopback_port, &server);
     let phase = Arc::clone(&service.phase);
     let mut connection = http1::Builder::new()
         .title_case_headers(true)
@@ -102,15 +103,21 @@ async fn poll_connection_until_done<S: HttpStream>(
 struct ApiService {
     api: Arc<dyn HttpService>,
     client: IpAddr,
+    loopback_port: Option<u16>,
     phase: Arc<RequestPhase>,
     stop: CancellationToken,
 }
 
 impl ApiService {
-    fn new(peer_address: PeerAddress, server: &HttpServerContext) -> Self {
+    fn new(
+        peer_address: PeerAddress,
+        loopback_port: Option<u16>,
+        server: &HttpServerContext,
+    ) -> Self {
         Self {
             api: Arc::clone(&server.api),
             client: peer_address.ip(),
+            loopback_port,
             phase: Arc::default(),
             stop: server.stop.clone(),
         }
@@ -133,7 +140,8 @@ impl Service<Request<Incoming>> for ApiService {
         }
         self.phase.set_complete_despite_disconnect(true);
         let wrap_body = |body| Body::new(IncomingBody { body, phase: Arc::clone(&self.phase) });
-        let caller = HttpCaller { client: self.client, agent: None };
+        let caller =
+            HttpCaller { client: self.client, loopback_port: self.loopback_port, agent: None };
         Either::Right(PendingResponse {
             responding: self.api.respond(request.map(wrap_body), caller),
             phase: Arc::clone(&self.phase),

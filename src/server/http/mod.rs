@@ -8,6 +8,8 @@
 //! Start reading at [`mod@connection`] (requests and responses), then [`mod@timeouts`] and
 //! [`mod@http2`].
 
+pub(crate) mod host_names;
+
 mod timeouts;
 
 mod request_line;
@@ -123,6 +125,11 @@ trait IncomingConnection: Sized + Send + 'static {
     /// The stream that carries requests after the handshake.
     type Stream: HttpStream;
 
+    /// Returns the local port of a plain HTTP connection to a loopback address.
+    fn loopback_port(&self) -> Option<u16> {
+        None
+    }
+
     /// Sets socket options and performs the TLS handshake, if there is one.
     fn handshake(self) -> impl Future<Output = io::Result<(Self::Stream, HttpProtocol)>> + Send;
 
@@ -138,6 +145,11 @@ trait IncomingConnection: Sized + Send + 'static {
 
 impl IncomingConnection for TcpStream {
     type Stream = Self;
+
+    fn loopback_port(&self) -> Option<u16> {
+        let local = self.local_addr().ok()?;
+        local.ip().to_canonical().is_loopback().then_some(local.port())
+    }
 
     async fn handshake(self) -> io::Result<(Self, HttpProtocol)> {
         // Disable Nagle's algorithm, so that responses are sent immediately.

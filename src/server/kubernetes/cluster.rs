@@ -109,7 +109,7 @@ impl<'a> ClusterSync<'a> {
         if !self.machine.is_complete() {
             return Ok(());
         }
-        let principal = select_principal(&self.shared.access, &self.config);
+        let principal = select_principal(&self.shared.access, self.config);
         let acl = TokenWatch::new(&self.shared.access.tokens, principal.clone()).resolve().await;
         let authorize = |name: &ServiceName| match &acl {
             Ok(acl) if acl.can_write_service(name) => Ok(()),

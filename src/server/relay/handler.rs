@@ -190,7 +190,7 @@ fn dispatch_request(
     mut request: Request<Incoming>,
 ) -> ResponseFuture {
     let agent = Arc::new(RelayingAgent::take_from_headers(request.headers_mut()));
-    let caller = HttpCaller { client: peer.ip(), agent: Some(agent) };
+    let caller = HttpCaller { client: peer.ip(), loopback_port: None, agent: Some(agent) };
     api.respond(request.map(Body::new), caller)
 }
 

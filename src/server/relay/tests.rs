@@ -357,7 +357,7 @@ async fn relayed_request_to_agent_endpoint_is_forbidden() {
     let server = leader_server();
     let agent =
         Some(Arc::new(lictor_api::relay::RelayingAgent::take_from_headers(&mut HeaderMap::new())));
-    let caller = HttpCaller { client: [10, 0, 0, 7].into(), agent };
+    let caller = HttpCaller { client: [10, 0, 0, 7].into(), loopback_port: None, agent };
     let request = Request::put("/v1/agent/leave").body(Body::empty()).unwrap();
     let refused: Response = server.router.respond(request, caller).await;
     assert_eq!(refused.status(), StatusCode::FORBIDDEN);

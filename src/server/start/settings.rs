@@ -26,6 +26,7 @@ use crate::catalog_access::CatalogAccess;
 use crate::clock;
 use crate::cluster::RpcEndpoint;
 use crate::cluster::sockets::ClusterSockets;
+use crate::http::host_names::list_trusted_hosts;
 use crate::tokens::{AclSettings, AgentTokenStore};
 
 /// The name, ID and addresses of this agent.
@@ -276,6 +277,7 @@ pub(crate) fn build_http_rules(config: &Config) -> HttpRules {
         blocked_prefixes: config.http.blocked_endpoints.clone(),
         response_headers: headers.collect(),
         write_networks: config.http.allow_write_from.clone(),
+        trusted_hosts: list_trusted_hosts(config),
         allows_unprintable: config.http.allows_unprintable,
         allows_cached: config.http.use_cache,
         kv_fallback_prefixes: config.http.kv_fallback_prefixes.clone(),

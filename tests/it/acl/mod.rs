@@ -1,10 +1,16 @@
 //! Tests ACL tokens through the HTTP API.
 
+mod agent_tokens;
+
 mod datacenters;
 
 mod definitions;
 
+mod deleted_tokens;
+
 mod endpoints;
+
+mod lost_settings;
 
 mod mismatch;
 

@@ -48,7 +48,7 @@ impl Exchange {
             tokio::select! {
                 biased;
                 _ = poll_fn(|context| responder.poll_reset(context)), if method.is_safe() => return,
-                response = api.respond(request, HttpCaller { client, agent: None }) => response,
+                response = api.respond(request, HttpCaller { client, loopback_port: None, agent: None }) => response,
             }
         } else {
             drop(request);

@@ -43,7 +43,7 @@ impl Catalog {
             let Some(token) = live.acl.tokens.get(accessor) else { continue };
             // The leader does not create an initial management token again, so it must survive the
             // restore of a backup that knows nothing about it.
-            let is_initial = live.has_initial_secret(*secret) || token.is_initial_management();
+            let is_initial = live.has_initial_secret(*secret);
             let is_caller = options.caller == Some(*secret) && !token.is_anonymous();
             if is_caller || (is_initial && !self.is_initial_secret_used(*secret)) {
                 self.retain_rights(live, token, new_id);
