@@ -199,7 +199,7 @@ fn forward_or_call_handler(
     body: Body,
 ) -> ResponseFuture {
     let immediate = |response| -> ResponseFuture { Box::pin(ready(response)) };
-    let Some(handler) = route.methods.handler_for(&head.method) else {
+    let Some(endpoint) = route.methods.endpoint_for(&head.method) else {
         return immediate(route.methods.options_or_405_response(&head.method));
     };
     if has_revoked_token_in_outage(api, route, head) {
@@ -223,9 +223,10 @@ fn forward_or_call_handler(
     if let Err(error) = check_route_rate(api, route, &head.method, caller.client) {
         return immediate(error.into_response());
     }
-    let audited = AuditedRequest::begin(api, route.path, head, &caller);
+    let audited =
+        endpoint.action.and_then(|it| AuditedRequest::begin(api, route.path, it, head, &caller));
     let request = LocalRequest { route: RouteInfo { path: route.path, rate }, head, is_blocking };
-    let response = call_handler(api, request, handler, caller, body);
+    let response = call_handler(api, request, &endpoint.handler, caller, body);
     match audited {
         Some(audited) => Box::pin(response.inspect(|response| audited.finish(response))),
         None => response,

@@ -7,6 +7,7 @@ use axum::http::Method;
 use axum::response::Response;
 use lictor_base::model::name::Tag;
 use lictor_base::model::node::Node;
+use lictor_base::model::report::audit::AuditKind;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Catalog, View};
 
@@ -20,6 +21,7 @@ use crate::read::near;
 use crate::read::scan::SharedCall;
 use crate::read::target::{node_from_path, service_from_path};
 use crate::relay::forward_to_datacenter;
+use crate::request::audit::AuditedAction;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::filter::FilterSchema;
@@ -29,9 +31,11 @@ use crate::router::{Routes, get, put};
 use crate::telemetry::count_service_lookup;
 
 pub(crate) fn routes() -> Routes {
+    let register = AuditedAction::proposed(AuditKind::Registration, "register");
+    let deregister = AuditedAction::proposed(AuditKind::Registration, "deregister");
     Routes::default()
-        .route("/v1/catalog/register", put(catalog_register))
-        .route("/v1/catalog/deregister", put(catalog_deregister))
+        .route("/v1/catalog/register", put(catalog_register).audit(register))
+        .route("/v1/catalog/deregister", put(catalog_deregister).audit(deregister))
         .route("/v1/catalog/datacenters", get(list_datacenters))
         .route("/v1/catalog/nodes", get(list_nodes))
         .route("/v1/catalog/services", get(list_services))

@@ -11,6 +11,7 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::external::{EXTERNAL_NODE_META_KEY, NotChecked, RESERVED_NODE_META_KEY};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceId};
+use lictor_base::model::report::audit::AuditKind;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
@@ -20,6 +21,7 @@ use lictor_state::cluster::ReadConsistency;
 
 use crate::Api;
 use crate::error::ApiError;
+use crate::request::audit::AuditedAction;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
@@ -27,7 +29,11 @@ use crate::response::json_response_without_index;
 use crate::router::{Routes, put};
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/catalog/external/", put(register).delete(deregister))
+    let change = AuditedAction::proposed(AuditKind::Registration, "change an external service");
+    Routes::default().route(
+        "/v1/catalog/external/",
+        put(register).audit(change).delete(deregister).audit(change),
+    )
 }
 
 async fn register(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {

@@ -3,6 +3,7 @@
 
 use axum::response::Response;
 use lictor_base::model::name::ServiceName;
+use lictor_base::model::report::audit::AuditKind;
 use lictor_state::catalog::View;
 use lictor_state::catalog::command::FailoverAction;
 use lictor_state::catalog::reply::Topic;
@@ -11,6 +12,7 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
 use crate::read::scan::SharedCall;
+use crate::request::audit::AuditedAction;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::request::inputs::ReadInputs;
@@ -19,9 +21,10 @@ use crate::response::json;
 use crate::router::{Routes, get, put};
 
 pub(crate) fn routes() -> Routes {
+    let confirm = AuditedAction::proposed(AuditKind::Maintenance, "confirm a primary");
     Routes::default()
         .route("/v1/catalog/failover", get(list_failovers))
-        .route("/v1/catalog/failover/confirm", put(confirm_primary))
+        .route("/v1/catalog/failover/confirm", put(confirm_primary).audit(confirm))
 }
 
 async fn list_failovers(api: Api, call: SharedCall) -> Result<Response, ApiError> {

@@ -10,6 +10,7 @@ use lictor_base::model::http::PREFIX_DENIED_HEADER;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::name::{KvKey, KvPrefix};
 use lictor_base::model::number::Revision;
+use lictor_base::model::report::audit::AuditKind;
 use lictor_state::acl::NamedResource;
 use lictor_state::catalog::command::{KvDelete, KvDeleteTree, KvLock, KvSet};
 use lictor_state::catalog::reply::Topic;
@@ -24,6 +25,7 @@ use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, ListRead, TopicScope};
 use crate::read::scan::SharedCall;
 use crate::relay::cache::{REPEATABLE_HEADER, REPEATABLE_PARAM, REPEATABLE_PREFIX_PARAM};
+use crate::request::audit::{AuditedAction, AuditedTarget};
 use crate::request::body::read_kv_value;
 use crate::request::call::{ApiCall, ReadOptions};
 use crate::request::guard::PermissionExt as _;
@@ -34,7 +36,11 @@ use crate::response::{JsonBody, json, json_with_headers, not_found_response};
 use crate::router::{self, Routes};
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/kv/", router::get(get_kv).put(put_kv).delete(delete_kv))
+    let set = AuditedAction::proposed(AuditKind::Key, "set key").with_target(AuditedTarget::Key);
+    let delete = AuditedAction::proposed(AuditKind::Key, "delete key")
+        .with_target(AuditedTarget::DeletedKeys);
+    let methods = router::get(get_kv).put(put_kv).audit(set).delete(delete_kv).audit(delete);
+    Routes::default().route("/v1/kv/", methods)
 }
 
 /// Returns one entry, all entries under a prefix (`?recurse`), or only their keys (`?keys`).

@@ -12,6 +12,7 @@ use lictor_base::model::maintenance::{
     Maintenance, MaintenanceKind, MaintenanceReport, MaintenanceTarget, RerunWait,
 };
 use lictor_base::model::name::{NameError, NodeName, ServiceId, ServiceName};
+use lictor_base::model::report::audit::AuditKind;
 use lictor_base::model::time::parse_duration;
 use lictor_state::catalog::command::{MaintenanceEnd, MaintenanceStart};
 use lictor_state::catalog::reply::Topic;
@@ -23,13 +24,19 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
 use crate::read::scan::SharedCall;
+use crate::request::audit::AuditedAction;
 use crate::request::call::ApiCall;
 use crate::request::inputs::ReadInputs;
 use crate::response::json;
 use crate::router::{Routes, get};
 
 pub(crate) fn routes() -> Routes {
-    let methods = get(list_maintenance).put(start_maintenance).delete(end_maintenance);
+    let change = AuditedAction::proposed(AuditKind::Maintenance, "change maintenance");
+    let methods = get(list_maintenance)
+        .put(start_maintenance)
+        .audit(change)
+        .delete(end_maintenance)
+        .audit(change);
     Routes::default().route("/v1/catalog/maintenance", methods)
 }
 

@@ -4,6 +4,7 @@
 use axum::body::Body;
 use axum::http::StatusCode;
 use axum::response::Response;
+use lictor_base::model::report::audit::AuditKind;
 use lictor_state::acl::{Denial, NamedResource};
 use lictor_state::catalog::authorize::WriteAuthorizer;
 use lictor_state::catalog::command::Transaction;
@@ -21,6 +22,7 @@ use crate::json::transaction::{
 };
 use crate::read::blocking::read_view;
 use crate::read::scan::Scan;
+use crate::request::audit::AuditedAction;
 use crate::request::body::read_transaction_body;
 use crate::request::call::{ApiCall, ReadFreshness, ReadOptions};
 use crate::request::rate::{RateClass, RequestKind, check_request_rate};
@@ -29,7 +31,8 @@ use crate::router::{Routes, put};
 use crate::telemetry::record_elapsed_ms;
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/txn", put(execute_txn).rate(RateClass::ByHandler))
+    let action = AuditedAction::proposed(AuditKind::Key, "run a transaction");
+    Routes::default().route("/v1/txn", put(execute_txn).audit(action).rate(RateClass::ByHandler))
 }
 
 async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {

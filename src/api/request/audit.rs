@@ -1,32 +1,56 @@
 //! Adds the requests that propose no command to a server's audit log: those that are denied
 //! beforehand, and those for the keyring, snapshots and membership.
 //!
-//! Of the URL, a denial records only a key, because any other part may be a secret.
+//! Each route declares the [`AuditedAction`] of its methods. Of the URL, a denial records only a
+//! key, because any other part may be a secret.
 
 use std::sync::Arc;
 
 use axum::http::request::Parts;
-use axum::http::{Method, StatusCode, Uri};
+use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::{
     AuditKind, AuditResult, AuditedChange, Credential, Requester,
 };
+use lictor_base::util::redact::redact;
 use lictor_state::audit::Auditor;
 
+use crate::relay::NoLeader;
 use crate::request::params::{QueryParams, decode_percent_lossy};
 use crate::request::principal::principal_from_head;
 use crate::{Api, HttpCaller};
+
+/// How the audit log describes the requests for one method of a route.
+#[derive(Clone, Copy)]
+pub(crate) struct AuditedAction {
+    kind: AuditKind,
+    name: &'static str,
+    /// Whether only a denial is recorded, because the handler proposes a command.
+    is_proposed: bool,
+    target: AuditedTarget,
+}
+
+/// The part of the URL that names the target of an action.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AuditedTarget {
+    None,
+    /// The path ends with a key.
+    Key,
+    /// The path ends with a key to delete or, with `?recurse`, with a prefix.
+    DeletedKeys,
+    /// The end of the path, which is recorded only if the request succeeds.
+    PathSuffix,
+    /// The server in `?id` or `?address`, which is recorded only if the request succeeds.
+    RaftPeer,
+}
 
 /// A request that is recorded when this is dropped, so that a disconnect cannot prevent that.
 pub(crate) struct AuditedRequest {
     auditor: Arc<Auditor>,
     route: &'static str,
     uri: Uri,
-    kind: AuditKind,
-    action: &'static str,
-    /// Whether only a denial is recorded, because the handler proposes a command.
-    is_proposed: bool,
+    action: AuditedAction,
     requester: Requester,
     principal: Principal,
     result: Option<AuditResult>,
@@ -36,73 +60,103 @@ pub(crate) struct AuditedRequest {
 #[derive(Clone, Copy)]
 pub(crate) struct DeniedProposal;
 
+/// A response extension: the handler has not accepted a credential other than a token. The status
+/// does not show that, because Consul responds to a rejected login with 500.
+#[derive(Clone)]
+pub(crate) struct UnacceptedCredential {
+    /// The name of the caller in the record.
+    pub(crate) description: String,
+    pub(crate) result: AuditResult,
+}
+
+impl AuditedAction {
+    /// Declares an action whose handler causes a command to be proposed. The command has its own
+    /// record, so the request is recorded only if it is denied before that.
+    pub(crate) const fn proposed(kind: AuditKind, name: &'static str) -> Self {
+        Self { kind, name, is_proposed: true, target: AuditedTarget::None }
+    }
+
+    /// Declares an action that no command describes, so that the request itself is recorded.
+    pub(crate) const fn direct(kind: AuditKind, name: &'static str) -> Self {
+        Self { kind, name, is_proposed: false, target: AuditedTarget::None }
+    }
+
+    pub(crate) const fn with_target(self, target: AuditedTarget) -> Self {
+        Self { target, ..self }
+    }
+}
+
 impl AuditedRequest {
     pub(crate) fn begin(
         api: &Api,
         route: &'static str,
+        action: AuditedAction,
         head: &Parts,
         caller: &HttpCaller,
     ) -> Option<Box<Self>> {
         let auditor = api.services.auditor.as_ref()?;
-        if head.method == Method::GET && route != SNAPSHOT_ROUTE {
+        if action.is_proposed && !api.services.tokens.is_acl_enabled() {
             return None;
         }
-        let (kind, action, is_proposed) = match find_direct_action(route, &head.method) {
-            Some((kind, action)) => (kind, action, false),
-            None if api.services.tokens.is_acl_enabled() => {
-                let (_, kind, action) =
-                    PROPOSING_ROUTES.iter().find(|it| route.starts_with(it.0))?;
-                let is_delete = *kind == AuditKind::Key && head.method == Method::DELETE;
-                (*kind, if is_delete { DELETE_KEY } else { action }, true)
-            }
-            None => return None,
-        };
         let agent = caller.agent.as_ref().and_then(|it| it.node.as_ref());
         Some(Box::new(Self {
             auditor: Arc::clone(auditor),
             route,
             uri: head.uri.clone(),
-            kind,
             action,
-            is_proposed,
             requester: Requester {
                 agent: Some(agent.unwrap_or(&api.options.node).clone()),
                 address: Some(caller.client.to_canonical()),
                 credential: Credential::CallerToken,
             },
             principal: principal_from_head(head),
-            result: (!is_proposed).then_some(AuditResult::Unknown),
+            result: (!action.is_proposed).then_some(AuditResult::Unknown),
         }))
     }
 
     pub(crate) fn finish(mut self: Box<Self>, response: &Response) {
+        let extensions = response.extensions();
+        if let Some(UnacceptedCredential { description, result }) = extensions.get() {
+            self.requester.credential = Credential::Other(description.clone());
+            self.result = Some(*result);
+            return;
+        }
+        let is_proposed = self.action.is_proposed;
         self.result = match response.status() {
-            StatusCode::FORBIDDEN => {
-                let has_record = response.extensions().get::<DeniedProposal>().is_some();
-                (!(self.is_proposed && has_record)).then_some(AuditResult::Denied)
-            }
-            status if self.is_proposed || status.is_client_error() => None,
-            _ if response.extensions().get::<crate::relay::NoLeader>().is_some() => None,
+            _ if is_proposed && extensions.get::<DeniedProposal>().is_some() => None,
+            StatusCode::FORBIDDEN => Some(AuditResult::Denied),
+            status if is_proposed || status.is_client_error() => None,
+            _ if extensions.get::<NoLeader>().is_some() => None,
             status if status.is_success() => Some(AuditResult::Ok),
             _ => Some(AuditResult::Failed),
         };
     }
 
     fn describe(&self) -> AuditedChange {
+        let AuditedAction { kind, name, target, .. } = self.action;
         let params = QueryParams::parse(self.uri.query().unwrap_or_default()).unwrap_or_default();
         let suffix = self.uri.path().strip_prefix(self.route).unwrap_or_default();
-        let target = match self.kind {
-            AuditKind::Key => decode_percent_lossy(suffix),
-            AuditKind::Server | AuditKind::Acl if self.result == Some(AuditResult::Ok) => {
-                let server = params.non_empty_value("id").or(params.non_empty_value("address"));
-                let server = server.filter(|_| self.route.contains("/raft/"));
-                server.map_or_else(|| decode_percent_lossy(suffix), Into::into)
+        let suffix = decode_percent_lossy(suffix);
+        let has_succeeded = self.result == Some(AuditResult::Ok);
+        match target {
+            AuditedTarget::DeletedKeys if params.has("recurse") => {
+                AuditedChange::new(kind, AuditedChange::DELETE_TREE, &*suffix)
             }
-            _ => "".into(),
-        };
-        let is_tree = self.action == DELETE_KEY && params.has("recurse");
-        let action = if is_tree { AuditedChange::DELETE_TREE } else { self.action };
-        AuditedChange::new(self.kind, action, &*target)
+            AuditedTarget::Key | AuditedTarget::DeletedKeys => {
+                AuditedChange::new(kind, name, &*suffix)
+            }
+            // The `provider=` entry of a join may contain credentials.
+            AuditedTarget::PathSuffix if has_succeeded => {
+                AuditedChange::new(kind, name, &*redact(&suffix))
+            }
+            AuditedTarget::RaftPeer if has_succeeded => {
+                let peer = params.non_empty_value("id").or(params.non_empty_value("address"));
+                AuditedChange::new(kind, name, peer.unwrap_or_default())
+            }
+            AuditedTarget::None | AuditedTarget::PathSuffix | AuditedTarget::RaftPeer => {
+                AuditedChange::new(kind, name, "")
+            }
+        }
     }
 }
 
@@ -114,59 +168,3 @@ impl Drop for AuditedRequest {
         }
     }
 }
-
-fn find_direct_action(route: &str, method: &Method) -> Option<(AuditKind, &'static str)> {
-    Some(match (route, method.as_str()) {
-        (SNAPSHOT_ROUTE, "GET") => (AuditKind::Snapshot, "save a snapshot"),
-        ("/v1/operator/keyring", "POST") => (AuditKind::Keyring, "install a gossip key"),
-        ("/v1/operator/keyring", "PUT") => (AuditKind::Keyring, "use a gossip key"),
-        ("/v1/operator/keyring", "DELETE") => (AuditKind::Keyring, "remove a gossip key"),
-        ("/v1/operator/raft/peer", _) => (AuditKind::Server, "remove server"),
-        ("/v1/operator/raft/transfer-leader", _) => (AuditKind::Server, "transfer leadership"),
-        ("/v1/agent/force-leave/", _) => (AuditKind::Server, "force-leave"),
-        ("/v1/agent/join/", _) => (AuditKind::Server, "join"),
-        ("/v1/agent/leave", _) => (AuditKind::Server, "leave the cluster"),
-        ("/v1/agent/start-over", _) => (AuditKind::Server, "start over"),
-        ("/v1/agent/token/", _) => (AuditKind::Acl, "set the server's token"),
-        _ => return None,
-    })
-}
-
-const SNAPSHOT_ROUTE: &str = "/v1/snapshot";
-
-const DELETE_KEY: &str = "delete key";
-
-/// The prefix of each other route whose denials are recorded, with their kind and action.
-const PROPOSING_ROUTES: &[(&str, AuditKind, &str)] = &[
-    ("/v1/kv/", AuditKind::Key, "set key"),
-    ("/v1/txn", AuditKind::Key, "run a transaction"),
-    ("/v1/catalog/register", AuditKind::Registration, "register"),
-    ("/v1/catalog/deregister", AuditKind::Registration, "deregister"),
-    ("/v1/catalog/external/", AuditKind::Registration, "change an external service"),
-    ("/v1/agent/service/register", AuditKind::Registration, "register an instance"),
-    ("/v1/agent/service/deregister/", AuditKind::Registration, "deregister an instance"),
-    ("/v1/agent/check/register", AuditKind::Registration, "register a check"),
-    ("/v1/agent/check/deregister/", AuditKind::Registration, "deregister a check"),
-    ("/v1/catalog/maintenance", AuditKind::Maintenance, "change maintenance"),
-    ("/v1/agent/maintenance", AuditKind::Maintenance, "change maintenance"),
-    ("/v1/agent/service/maintenance/", AuditKind::Maintenance, "change maintenance"),
-    ("/v1/catalog/failover/confirm", AuditKind::Maintenance, "confirm a primary"),
-    ("/v1/query", AuditKind::Query, "change a query"),
-    ("/v1/acl/bootstrap", AuditKind::Acl, "bootstrap ACLs"),
-    ("/v1/acl/login", AuditKind::Acl, "log in"),
-    ("/v1/acl/logout", AuditKind::Acl, "log out"),
-    ("/v1/acl/token", AuditKind::Acl, "change a token"),
-    ("/v1/acl/create", AuditKind::Acl, "change a token"),
-    ("/v1/acl/update", AuditKind::Acl, "change a token"),
-    ("/v1/acl/clone/", AuditKind::Acl, "change a token"),
-    ("/v1/acl/destroy/", AuditKind::Acl, "change a token"),
-    ("/v1/acl/policy", AuditKind::Acl, "change a policy"),
-    ("/v1/acl/role", AuditKind::Acl, "change a role"),
-    ("/v1/acl/auth-method", AuditKind::Acl, "change an auth method"),
-    ("/v1/acl/binding-rule", AuditKind::Acl, "change a binding rule"),
-    ("/v1/operator/join-token", AuditKind::Enrolment, "change a join token"),
-    ("/v1/operator/machine/", AuditKind::Enrolment, "remove a machine"),
-    ("/v1/operator/ca/rotate", AuditKind::Ca, "rotate the CA"),
-    ("/v1/operator/autopilot/configuration", AuditKind::Server, "configure autopilot"),
-    (SNAPSHOT_ROUTE, AuditKind::Snapshot, "restore a snapshot"),
-];

@@ -17,6 +17,7 @@ use futures_util::FutureExt as _;
 
 use crate::error::ApiError;
 use crate::not_found::{handle_unknown_path, redirect_keeping_query};
+use crate::request::audit::AuditedAction;
 use crate::request::call::ApiCall;
 use crate::request::rate::RateClass;
 use crate::request::rebinding::{FOREIGN_HOST_ERROR, is_foreign_host};
@@ -74,8 +75,17 @@ pub(crate) struct RouteInfo {
 /// The handlers of one route, by HTTP method.
 #[derive(Clone, Default)]
 pub(crate) struct MethodRouter {
-    handlers: Vec<(Method, Arc<DynHandler>)>,
+    endpoints: Vec<Endpoint>,
     pub rate: RateClass,
+}
+
+/// One method of a route.
+#[derive(Clone)]
+pub(crate) struct Endpoint {
+    method: Method,
+    pub handler: Arc<DynHandler>,
+    /// `None` if the audit log does not record the requests.
+    pub action: Option<AuditedAction>,
 }
 
 /// A type-erased handler.
@@ -266,21 +276,28 @@ impl MethodRouter {
         Self { rate, ..self }
     }
 
-    fn add_handler<T>(mut self, method: Method, handler: impl Handler<T>) -> Self {
-        let handle = move |api, call, body| handler.handle(api, call, body);
-        self.handlers.push((method, Arc::new(handle)));
+    /// Declares how the audit log describes the requests for the method that was added last.
+    pub(crate) fn audit(mut self, action: AuditedAction) -> Self {
+        if let Some(endpoint) = self.endpoints.last_mut() {
+            endpoint.action = Some(action);
+        }
         self
     }
 
-    pub(crate) fn handler_for(&self, method: &Method) -> Option<&Arc<DynHandler>> {
-        let entry = self.handlers.iter().find(|(registered, _)| registered == method);
-        entry.map(|(_, handle)| handle)
+    fn add_handler<T>(mut self, method: Method, handler: impl Handler<T>) -> Self {
+        let handle = move |api, call, body| handler.handle(api, call, body);
+        self.endpoints.push(Endpoint { method, handler: Arc::new(handle), action: None });
+        self
+    }
+
+    pub(crate) fn endpoint_for(&self, method: &Method) -> Option<&Endpoint> {
+        self.endpoints.iter().find(|endpoint| endpoint.method == method)
     }
 
     /// Responds to `OPTIONS` or an unsupported method with an `Allow` header that lists the methods
     /// in Consul's order.
     pub(crate) fn options_or_405_response(&self, method: &Method) -> Response {
-        let methods = self.handlers.iter().map(|(registered, _)| registered.as_str());
+        let methods = self.endpoints.iter().map(|endpoint| endpoint.method.as_str());
         let allow = std::iter::once("OPTIONS").chain(methods).collect::<Vec<_>>().join(",");
         if method == Method::OPTIONS {
             return (StatusCode::OK, [(header::ALLOW, allow)]).into_response();

@@ -44,6 +44,22 @@ fn path_is_truncated_at_a_char_boundary() {
     }
 }
 
+/// A new route that changes anything must declare its action, or be added to this list.
+#[tokio::test]
+async fn writes_declare_their_audited_action() {
+    let server = test_api(false, Some(1));
+    let mut unaudited = BTreeSet::new();
+    for found in server.router.routes.0.values() {
+        let RouteMatch::Route(route) = found else { continue };
+        for Endpoint { method, action, .. } in &route.methods.endpoints {
+            if method != Method::GET && action.is_none() {
+                unaudited.insert(format!("{} {method}\n", route.path));
+            }
+        }
+    }
+    expect_test::expect![[r#""#]].assert_eq(&unaudited.into_iter().collect::<String>());
+}
+
 impl Router {
     /// Returns every pair of route path and method.
     pub(crate) fn endpoints(&self) -> BTreeSet<(&str, &str)> {
@@ -51,7 +67,7 @@ impl Router {
         for found in self.routes.0.values() {
             if let RouteMatch::Route(route) = found {
                 all.extend(
-                    route.methods.handlers.iter().map(|(method, _)| (route.path, method.as_str())),
+                    route.methods.endpoints.iter().map(|it| (route.path, it.method.as_str())),
                 );
             }
         }

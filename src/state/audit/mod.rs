@@ -177,7 +177,11 @@ impl Auditor {
         result: AuditResult,
     ) {
         let caller = self.identify_caller(&requester, principal);
-        let changes = vec![DescribedChange::new(AuditCategory::Cluster, change)];
+        // Anyone can present an unverified credential, and must not displace the cluster's records.
+        let is_unverified =
+            matches!(requester.credential, Credential::Other(_)) && result != AuditResult::Ok;
+        let category = if is_unverified { AuditCategory::Denials } else { AuditCategory::Cluster };
+        let changes = vec![DescribedChange::new(category, change)];
         let (auditor, stated_author) = (self, None);
         drop(PendingAudit {
             auditor,

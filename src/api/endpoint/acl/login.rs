@@ -6,10 +6,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use axum::body::Body;
 use axum::http::Method;
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use lictor_base::model::limits::{BEARER_BYTES_MAX, LOGIN_META_BYTES_MAX};
 use lictor_base::model::principal::TokenSecret;
+use lictor_base::model::report::audit::AuditResult;
 use lictor_base::model::time::Now;
 use lictor_state::acl::TokenError;
 use lictor_state::acl::auth_method::AuthMethod;
@@ -32,6 +33,7 @@ use crate::json::acl::login::read_login_input;
 use crate::login::{LoginError, LoginVerifier};
 use crate::read::blocking::wait_for_read_consistency;
 use crate::relay::forward_to_datacenter;
+use crate::request::audit::UnacceptedCredential;
 use crate::request::call::{ApiCall, ReadFreshness};
 use crate::response::json;
 
@@ -89,21 +91,16 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     }
     let view = catch_up_and_load_view(&api).await?;
     let method = view.auth_method(&input.method).cloned().ok_or(TokenError::Unknown)?;
-    let refused = |error: LoginError| match error {
-        // The reason describes the identity provider or the auth method's settings, which only the
-        // operator should see. Log it and return a generic error.
-        LoginError::Unreachable(reason) | LoginError::InvalidConfig(reason) => {
-            tracing::warn!("logins with the auth method `{}` are failing: {reason}", method.name);
-            let node = &api.options.node;
-            let message =
-                format!("the auth method is unavailable: see the log of {node} for details");
-            ApiError::Refused(message)
-        }
-        LoginError::Rejected(reason) => ApiError::Refused(reason),
+    let refuse = |error| Ok(respond_to_login_error(&api, &method, error));
+    let verifier = match api.verifiers.get_or_create_verifier(&view, &method) {
+        Ok(verifier) => verifier,
+        Err(error) => return refuse(error),
     };
-    let verifier = api.verifiers.get_or_create_verifier(&view, &method).map_err(refused)?;
     let now = api.services.backend.now();
-    let identity = verifier.verify_token(&input.bearer, now).await.map_err(refused)?;
+    let identity = match verifier.verify_token(&input.bearer, now).await {
+        Ok(identity) => identity,
+        Err(error) => return refuse(error),
+    };
     // Reload the view: the identity provider may have been slow, and binding rules or roles may
     // have changed in the meantime.
     let view = catch_up_and_load_view(&api).await?;
@@ -122,7 +119,7 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     let policies = bindings.policies.iter().filter_map(|name| find_policy_by_name(&view, name));
     let policies: BTreeSet<_> = policies.map(|policy| policy.id.clone()).collect();
     if bindings.identities == AclIdentities::default() && roles.is_empty() && policies.is_empty() {
-        return Err(ApiError::Forbidden(DENIED));
+        return Ok(refuse_login(&method, ApiError::Forbidden(DENIED), AuditResult::Denied));
     }
     let token = AclToken {
         name: format_token_name(&method, &identity),
@@ -140,9 +137,39 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
     store_linked_builtin_policy(&api, &token.policies).await?;
     let accessor = token.accessor.clone();
     let login = AclLogin { token, method: method.modify_revision };
-    let credential = format!("login with {}", method.name);
+    let credential = describe_credential(&method);
     api.propose_as_server(&call, credential, Command::AclLogin(Box::new(login))).await?;
     stored_token_response(&api, &call, &accessor, SecretVisibility::Visible)
+}
+
+fn respond_to_login_error(api: &Api, method: &AuthMethod, error: LoginError) -> Response {
+    match error {
+        // The reason describes the identity provider or the auth method's settings, which only the
+        // operator should see. Log it and return a generic error.
+        LoginError::Unreachable(reason) | LoginError::InvalidConfig(reason) => {
+            tracing::warn!("logins with the auth method `{}` are failing: {reason}", method.name);
+            let node = &api.options.node;
+            let message =
+                format!("the auth method is unavailable: see the log of {node} for details");
+            refuse_login(method, ApiError::Refused(message), AuditResult::Failed)
+        }
+        LoginError::Rejected(reason) => {
+            refuse_login(method, ApiError::Refused(reason), AuditResult::Denied)
+        }
+    }
+}
+
+/// Responds with `error`, and has the audit log record the attempt with `result`.
+fn refuse_login(method: &AuthMethod, error: ApiError, result: AuditResult) -> Response {
+    let credential = UnacceptedCredential { description: describe_credential(method), result };
+    let mut response = error.into_response();
+    response.extensions_mut().insert(credential);
+    response
+}
+
+/// Returns the name of a login's caller in the audit log.
+fn describe_credential(method: &AuthMethod) -> String {
+    format!("login with {}", method.name)
 }
 
 /// Builds the description of a login token, which includes the metadata supplied by the client.

@@ -30,6 +30,7 @@ mod token;
 
 use axum::body::Body;
 use axum::response::Response;
+use lictor_base::model::report::audit::AuditKind;
 use lictor_config::translate_acl_rules;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::acl::{Authorizer, ClusterResource, NamedResource, RuleSubject};
@@ -44,6 +45,7 @@ use crate::json::object::{JsonObject, expect_array, parse_json};
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json};
 use crate::read::scan::SharedCall;
+use crate::request::audit::{AuditedAction, AuditedTarget};
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
@@ -52,50 +54,74 @@ use crate::response::{QueryMeta, json, plain_text_response};
 use crate::router::{Routes, get, post, put};
 
 pub(crate) fn routes() -> Routes {
+    let action = |name| AuditedAction::proposed(AuditKind::Acl, name);
+    let token_change = action("change a token");
+    let policy_change = action("change a policy");
+    let role_change = action("change a role");
+    let method_change = action("change an auth method");
+    let rule_change = action("change a binding rule");
+    let agent_token_change = AuditedAction::direct(AuditKind::Acl, "set the server's token")
+        .with_target(AuditedTarget::PathSuffix);
     Routes::default()
-        .route("/v1/acl/bootstrap", put(token::bootstrap_acl))
+        .route("/v1/acl/bootstrap", put(token::bootstrap_acl).audit(action("bootstrap ACLs")))
         .route("/v1/acl/tokens", get(token::list_tokens))
-        .route("/v1/acl/token", put(token::create_token))
+        .route("/v1/acl/token", put(token::create_token).audit(token_change))
         .route("/v1/acl/token/self", get(token::get_self_token))
         .route(
             "/v1/acl/token/",
-            get(token::get_token).put(token::update_or_clone_token).delete(token::delete_token),
+            get(token::get_token)
+                .put(token::update_or_clone_token)
+                .audit(token_change)
+                .delete(token::delete_token)
+                .audit(token_change),
         )
         .route("/v1/acl/policies", get(policy::list_policies))
-        .route("/v1/acl/policy", put(policy::create_policy))
+        .route("/v1/acl/policy", put(policy::create_policy).audit(policy_change))
         .route("/v1/acl/policy/name/", get(policy::get_policy_by_name))
         .route(
             "/v1/acl/policy/",
-            get(policy::get_policy).put(policy::update_policy).delete(policy::delete_policy),
+            get(policy::get_policy)
+                .put(policy::update_policy)
+                .audit(policy_change)
+                .delete(policy::delete_policy)
+                .audit(policy_change),
         )
         .route("/v1/acl/roles", get(role::list_roles))
-        .route("/v1/acl/role", put(role::create_role))
+        .route("/v1/acl/role", put(role::create_role).audit(role_change))
         .route("/v1/acl/role/name/", get(role::get_role_by_name))
         .route(
             "/v1/acl/role/",
-            get(role::get_role).put(role::update_role).delete(role::delete_role),
+            get(role::get_role)
+                .put(role::update_role)
+                .audit(role_change)
+                .delete(role::delete_role)
+                .audit(role_change),
         )
         .route("/v1/acl/templated-policies", get(template::list_policy_templates))
         .route("/v1/acl/templated-policy/name/", get(template::get_policy_template))
         .route("/v1/acl/templated-policy/preview/", post(template::preview_policy_template))
         .route("/v1/acl/auth-methods", get(auth_method::list_auth_methods))
-        .route("/v1/acl/auth-method", put(auth_method::create_auth_method))
+        .route("/v1/acl/auth-method", put(auth_method::create_auth_method).audit(method_change))
         .route(
             "/v1/acl/auth-method/",
             get(auth_method::get_auth_method)
                 .put(auth_method::update_auth_method)
-                .delete(auth_method::delete_auth_method),
+                .audit(method_change)
+                .delete(auth_method::delete_auth_method)
+                .audit(method_change),
         )
         .route("/v1/acl/binding-rules", get(binding_rule::list_binding_rules))
-        .route("/v1/acl/binding-rule", put(binding_rule::create_binding_rule))
+        .route("/v1/acl/binding-rule", put(binding_rule::create_binding_rule).audit(rule_change))
         .route(
             "/v1/acl/binding-rule/",
             get(binding_rule::get_binding_rule)
                 .put(binding_rule::update_binding_rule)
-                .delete(binding_rule::delete_binding_rule),
+                .audit(rule_change)
+                .delete(binding_rule::delete_binding_rule)
+                .audit(rule_change),
         )
-        .route("/v1/acl/login", post(login::log_in))
-        .route("/v1/acl/logout", post(login::log_out))
+        .route("/v1/acl/login", post(login::log_in).audit(action("log in")))
+        .route("/v1/acl/logout", post(login::log_out).audit(action("log out")))
         .route("/v1/acl/explain", get(explain_acl_decision))
         .route("/v1/acl/missing", get(missing::list_missing_rules))
         .route("/v1/acl/replication", get(get_replication_status))
@@ -103,11 +129,11 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/acl/rules/translate/", get(legacy::translate_token_rules))
         .route("/v1/acl/list", get(legacy::list_legacy_tokens))
         .route("/v1/acl/info/", get(legacy::get_legacy_token))
-        .route("/v1/acl/create", put(legacy::create_legacy_token))
-        .route("/v1/acl/update", put(legacy::update_legacy_token))
-        .route("/v1/acl/clone/", put(legacy::clone_legacy_token))
-        .route("/v1/acl/destroy/", put(legacy::destroy_legacy_token))
-        .route("/v1/agent/token/", put(agent_token::set_agent_token))
+        .route("/v1/acl/create", put(legacy::create_legacy_token).audit(token_change))
+        .route("/v1/acl/update", put(legacy::update_legacy_token).audit(token_change))
+        .route("/v1/acl/clone/", put(legacy::clone_legacy_token).audit(token_change))
+        .route("/v1/acl/destroy/", put(legacy::destroy_legacy_token).audit(token_change))
+        .route("/v1/agent/token/", put(agent_token::set_agent_token).audit(agent_token_change))
         .route("/v1/internal/acl/authorize", post(check_permissions_batch))
 }
 

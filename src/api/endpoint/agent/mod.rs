@@ -15,6 +15,7 @@ mod tasks;
 use axum::response::Response;
 use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::node::Meta;
+use lictor_base::model::report::audit::AuditKind;
 use lictor_base::model::version::{BUILD_REVISION, CONSUL_VERSION};
 use lictor_base::util::redact::redact;
 use lictor_state::catalog::View;
@@ -23,6 +24,7 @@ use crate::endpoint::maintenance::parse_rerun_wait;
 use crate::error::ApiError;
 use crate::json::agent::{AgentSelfConfigJson, AgentSelfJson, MemberJson, VersionJson, XdsJson};
 use crate::json::coordinate::CoordinateJson;
+use crate::request::audit::{AuditedAction, AuditedTarget};
 use crate::request::call::{ApiCall, parse_bool};
 use crate::request::filter::FilterSchema;
 use crate::request::guard::PermissionExt as _;
@@ -31,29 +33,52 @@ use crate::router::{Routes, get, put};
 use crate::{Api, OutlineSource, ReloadReport};
 
 pub(crate) fn routes() -> Routes {
+    let maintenance = AuditedAction::proposed(AuditKind::Maintenance, "change maintenance");
+    let registration = |name| AuditedAction::proposed(AuditKind::Registration, name);
+    let membership = |name| AuditedAction::direct(AuditKind::Server, name);
+    let join = membership("join").with_target(AuditedTarget::PathSuffix);
+    let forced_leave = membership("force-leave").with_target(AuditedTarget::PathSuffix);
     Routes::default()
         .route("/v1/agent/self", get(get_agent_self))
         .route("/v1/agent/members", get(list_members))
-        .route("/v1/agent/maintenance", put(set_node_maintenance))
+        .route("/v1/agent/maintenance", put(set_node_maintenance).audit(maintenance))
         .route("/v1/agent/reload", put(reload_config))
         .route("/v1/agent/outline", get(get_config_summary))
-        .route("/v1/agent/leave", put(leave_cluster))
+        .route("/v1/agent/leave", put(leave_cluster).audit(membership("leave the cluster")))
         .route("/v1/agent/host", get(get_host_info))
         .route("/v1/agent/tasks", get(tasks::list_tasks))
         .route("/v1/agent/history", get(history::get_history))
         .route("/v1/agent/version", get(get_version))
         .route("/v1/agent/monitor", get(monitor::stream_logs))
-        .route("/v1/agent/join/", put(join_cluster))
-        .route("/v1/agent/force-leave/", put(force_leave))
-        .route("/v1/agent/start-over", put(abandon_previous_cluster))
+        .route("/v1/agent/join/", put(join_cluster).audit(join))
+        .route("/v1/agent/force-leave/", put(force_leave).audit(forced_leave))
+        .route(
+            "/v1/agent/start-over",
+            put(abandon_previous_cluster).audit(membership("start over")),
+        )
         .route("/v1/agent/services", get(services::list_local_services))
-        .route("/v1/agent/service/register", put(services::register_service))
-        .route("/v1/agent/service/deregister/", put(services::deregister_service))
-        .route("/v1/agent/service/maintenance/", put(services::set_service_maintenance))
+        .route(
+            "/v1/agent/service/register",
+            put(services::register_service).audit(registration("register an instance")),
+        )
+        .route(
+            "/v1/agent/service/deregister/",
+            put(services::deregister_service).audit(registration("deregister an instance")),
+        )
+        .route(
+            "/v1/agent/service/maintenance/",
+            put(services::set_service_maintenance).audit(maintenance),
+        )
         .route("/v1/agent/service/", get(services::get_local_service))
         .route("/v1/agent/checks", get(checks::list_local_checks))
-        .route("/v1/agent/check/register", put(checks::register_check))
-        .route("/v1/agent/check/deregister/", put(checks::deregister_check))
+        .route(
+            "/v1/agent/check/register",
+            put(checks::register_check).audit(registration("register a check")),
+        )
+        .route(
+            "/v1/agent/check/deregister/",
+            put(checks::deregister_check).audit(registration("deregister a check")),
+        )
         .route("/v1/agent/check/pass/", put(checks::pass_ttl_check))
         .route("/v1/agent/check/warn/", put(checks::warn_ttl_check))
         .route("/v1/agent/check/fail/", put(checks::fail_ttl_check))

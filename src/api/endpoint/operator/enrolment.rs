@@ -12,6 +12,7 @@ use lictor_base::model::cluster::enrolment::{Authority, Digest, JoinToken, Machi
 use lictor_base::model::cluster::invitation::INVITATION_SERVERS_MAX;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
+use lictor_base::model::report::audit::AuditKind;
 use lictor_base::tls::authority::{authority_hash, rotate_authority};
 use lictor_state::catalog::command::{JoinTokenRevoke, MachineRemove};
 use lictor_state::catalog::{Command, View};
@@ -23,6 +24,7 @@ use crate::json::enrolment::{
     AuthorityJson, CreatedJoinTokenJson, JoinTokenJson, MachineJson, read_join_token,
 };
 use crate::read::blocking::wait_for_read_consistency;
+use crate::request::audit::AuditedAction;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadFreshness};
 use crate::request::guard::PermissionExt as _;
@@ -30,14 +32,17 @@ use crate::response::json;
 use crate::router::{Routes, delete, get, put};
 
 pub(super) fn routes() -> Routes {
+    let token_change = AuditedAction::proposed(AuditKind::Enrolment, "change a join token");
+    let removal = AuditedAction::proposed(AuditKind::Enrolment, "remove a machine");
+    let rotation = AuditedAction::proposed(AuditKind::Ca, "rotate the CA");
     Routes::default()
-        .route("/v1/operator/join-token", put(create_join_token))
-        .route("/v1/operator/join-token/", delete(revoke_join_token))
+        .route("/v1/operator/join-token", put(create_join_token).audit(token_change))
+        .route("/v1/operator/join-token/", delete(revoke_join_token).audit(token_change))
         .route("/v1/operator/join-tokens", get(list_join_tokens))
-        .route("/v1/operator/machine/", delete(remove_machine))
+        .route("/v1/operator/machine/", delete(remove_machine).audit(removal))
         .route("/v1/operator/machines", get(list_machines))
         .route("/v1/operator/ca", get(get_ca))
-        .route("/v1/operator/ca/rotate", put(rotate_ca))
+        .route("/v1/operator/ca/rotate", put(rotate_ca).audit(rotation))
 }
 
 /// Stores a join token. The caller generates the secret and sends only its hash. With `Replace`,

@@ -13,24 +13,38 @@ mod enrolment;
 
 pub(crate) use self::usage::get_usage;
 
+use lictor_base::model::report::audit::{AuditKind, AuditedChange};
 use lictor_state::catalog::View;
 use lictor_state::cluster::{ClusterStatus, RaftPeer};
 
 use crate::Api;
 use crate::json::operator::RaftServerJson;
+use crate::request::audit::{AuditedAction, AuditedTarget};
 use crate::request::rate::RateClass::Exempt;
 use crate::router::{Routes, delete, get, post};
 
 pub(crate) fn routes() -> Routes {
-    let (install, use_key) = (keyring::install_gossip_key, keyring::use_gossip_key);
-    let keyring = get(keyring::list_gossip_keys).post(install).put(use_key);
-    let keyring = keyring.delete(keyring::remove_gossip_key);
-    let autopilot = get(autopilot::get_autopilot_config).put(autopilot::set_autopilot_config);
-    let transfer = raft::transfer_leader;
+    let keyring = get(keyring::list_gossip_keys)
+        .post(keyring::install_gossip_key)
+        .audit(AuditedAction::direct(AuditKind::Keyring, "install a gossip key"))
+        .put(keyring::use_gossip_key)
+        .audit(AuditedAction::direct(AuditKind::Keyring, "use a gossip key"))
+        .delete(keyring::remove_gossip_key)
+        .audit(AuditedAction::direct(AuditKind::Keyring, "remove a gossip key"));
+    let autopilot = get(autopilot::get_autopilot_config)
+        .put(autopilot::set_autopilot_config)
+        .audit(AuditedAction::proposed(AuditKind::Server, "configure autopilot"));
+    let on_peer =
+        |name| AuditedAction::direct(AuditKind::Server, name).with_target(AuditedTarget::RaftPeer);
+    let removal = delete(raft::remove_peer).audit(on_peer(AuditedChange::REMOVE_SERVER));
+    let transfer = post(raft::transfer_leader)
+        .audit(on_peer(AuditedChange::TRANSFER_LEADERSHIP))
+        .put(raft::transfer_leader)
+        .audit(on_peer(AuditedChange::TRANSFER_LEADERSHIP));
     Routes::default()
         .route("/v1/operator/raft/configuration", get(raft::get_raft_configuration).rate(Exempt))
-        .route("/v1/operator/raft/peer", delete(raft::remove_peer).rate(Exempt))
-        .route("/v1/operator/raft/transfer-leader", post(transfer).put(transfer).rate(Exempt))
+        .route("/v1/operator/raft/peer", removal.rate(Exempt))
+        .route("/v1/operator/raft/transfer-leader", transfer.rate(Exempt))
         .route("/v1/operator/autopilot/configuration", autopilot.rate(Exempt))
         .route("/v1/operator/autopilot/health", get(autopilot::get_autopilot_health).rate(Exempt))
         .route("/v1/operator/autopilot/state", get(autopilot::get_autopilot_state).rate(Exempt))

@@ -11,6 +11,7 @@ use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::{PreparedQuery, PreparedQueryId};
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::audit::AuditKind;
 use lictor_base::model::uuid_text::UuidError;
 use lictor_base::supervise::process::new_rng;
 use lictor_state::catalog::command::PreparedQueryDelete;
@@ -36,6 +37,7 @@ use crate::read::near::build_near_context;
 use crate::read::scan::{Scan, SharedCall};
 use crate::read::topics::service_key_and_topics;
 use crate::relay::cache::REVISION_HEADER;
+use crate::request::audit::AuditedAction;
 use crate::request::body::read_json_body_bytes;
 use crate::request::call::{ApiCall, ReadOptions, parse_bool};
 use crate::request::guard::deny_unless;
@@ -44,10 +46,17 @@ use crate::router::{Routes, get as on_get, method_not_allowed};
 use crate::telemetry::record_elapsed_ms;
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/query", on_get(list_queries).post(create_query)).route(
-        "/v1/query/",
-        on_get(get_execute_or_explain_query).put(update_query).delete(delete_query),
-    )
+    let change = AuditedAction::proposed(AuditKind::Query, "change a query");
+    Routes::default()
+        .route("/v1/query", on_get(list_queries).post(create_query).audit(change))
+        .route(
+            "/v1/query/",
+            on_get(get_execute_or_explain_query)
+                .put(update_query)
+                .audit(change)
+                .delete(delete_query)
+                .audit(change),
+        )
 }
 
 async fn list_queries(api: Api, call: SharedCall) -> Result<Response, ApiError> {

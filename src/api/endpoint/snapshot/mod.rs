@@ -15,15 +15,20 @@ mod safeguards;
 use std::sync::Arc;
 
 use lictor_base::model::limits::SNAPSHOTS_RUNNING_MAX;
+use lictor_base::model::report::audit::AuditKind;
 use tokio::sync::Semaphore;
 
+use crate::request::audit::AuditedAction;
 use crate::router::{Routes, get};
 
 use self::restore::restore_snapshot;
 use self::save::save_snapshot;
 
 pub(crate) fn routes() -> Routes {
-    Routes::default().route("/v1/snapshot", get(save_snapshot).put(restore_snapshot))
+    let save = AuditedAction::direct(AuditKind::Snapshot, "save a snapshot");
+    let restore = AuditedAction::proposed(AuditKind::Snapshot, "restore a snapshot");
+    Routes::default()
+        .route("/v1/snapshot", get(save_snapshot).audit(save).put(restore_snapshot).audit(restore))
 }
 
 /// Limits the number of concurrent saves and restores.

@@ -217,6 +217,12 @@ impl AuditedChange {
     /// The action whose target is a prefix of keys.
     pub const DELETE_TREE: &str = "delete keys with prefix";
 
+    /// The target of this action is the ID or the address of a server in the Raft configuration.
+    pub const REMOVE_SERVER: &str = "remove server";
+
+    /// The target of this action is like that of [`Self::REMOVE_SERVER`].
+    pub const TRANSFER_LEADERSHIP: &str = "transfer leadership";
+
     /// Shortens `target` to [`AUDIT_TARGET_BYTES_MAX`].
     #[must_use]
     pub fn new(kind: AuditKind, action: &'static str, target: impl AsRef<[u8]>) -> Self {
