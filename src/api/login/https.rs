@@ -32,7 +32,8 @@ pub(in crate::login) struct JsonRequest<'a> {
 #[derive(Debug)]
 pub(in crate::login) struct FetchError {
     pub(in crate::login) reason: String,
-    /// Whether the provider is down, as opposed to returning a 4xx status or an invalid response.
+    /// Whether the provider is down or overloaded, as opposed to rejecting the request or sending an
+    /// invalid response.
     pub(in crate::login) is_unavailable: bool,
     /// The status of a response that reports an error.
     pub(in crate::login) status: Option<StatusCode>,
@@ -70,7 +71,7 @@ impl HttpsClient {
     ) -> Result<Value, FetchError> {
         let client = self.get_or_build_client().await.map_err(provider_unavailable_error)?;
         let method = if request.body.is_some() { Method::POST } else { Method::GET };
-        let mut builder = client.request(method, request.url).header("Accept", "application/json");
+        let mut builder = client.request(method, request.url).header("Accept", ACCEPTED_TYPES);
         if !request.bearer.is_empty() {
             builder = builder.bearer_auth(request.bearer);
         }
@@ -84,11 +85,9 @@ impl HttpsClient {
         let status = response.status();
         if !status.is_success() {
             let reason = format!("the server returned {status}");
-            return Err(FetchError {
-                reason,
-                is_unavailable: status.is_server_error(),
-                status: Some(status),
-            });
+            let is_unavailable = status.is_server_error()
+                || [StatusCode::TOO_MANY_REQUESTS, StatusCode::REQUEST_TIMEOUT].contains(&status);
+            return Err(FetchError { reason, is_unavailable, status: Some(status) });
         }
         let body = BodyReader::new(response, RESPONSE_BYTES_MAX).read_to_end().await;
         let body = body.map_err(|error| FetchError {
@@ -124,6 +123,9 @@ fn build_client(
         .build()
         .map_err(|error| root_cause_message(&error))
 }
+
+/// Kubernetes offers its signing keys only as the second type (RFC 7517 §8.5).
+const ACCEPTED_TYPES: &str = "application/json, application/jwk-set+json";
 
 /// Response size limit. The key sets of the largest providers take a few kilobytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;

@@ -161,7 +161,7 @@ impl VerifiedIdentity {
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long fetched keys are cached. A revoked key is accepted for at most this long, unless the
-/// provider is down.
+/// provider is down or slow.
 const KEYS_AGE_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// Minimum interval between key fetches, even if tokens refer to unknown keys.

@@ -1,5 +1,5 @@
-//! Caches an identity provider's keys. They are fetched on first use, and again when a token refers
-//! to an unknown key.
+//! Caches an identity provider's keys. They are fetched on first use, and again when they have
+//! expired or a token refers to an unknown key.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -7,7 +7,9 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use lictor_base::model::time::Now;
+use lictor_base::supervise::in_current_sim_process;
 use serde_json::Value;
+use tokio::time::{Instant, timeout_at};
 
 use crate::login::https::{FetchError, HttpsClient, JsonRequest};
 use crate::login::jwt::keys::JwtPublicKey;
@@ -15,13 +17,19 @@ use crate::login::{KEYS_AGE_MAX, KEYS_REFETCH_INTERVAL, LoginError};
 
 pub(in crate::login::jwt) struct RemoteKeyCache {
     source: Arc<KeySource>,
-    cached: ArcSwapOption<JwtKeySet>,
-    /// The start time and the shared future of the latest key fetch. Every login that waits for the
-    /// keys polls this future, so the fetch continues if the client that started it disconnects.
-    last_fetch: Mutex<Option<(Now, KeyFetchFuture)>>,
+    cached: Arc<ArcSwapOption<JwtKeySet>>,
+    last_fetch: Mutex<Option<KeyFetch>>,
 }
 
-type KeyFetchFuture = Shared<BoxFuture<'static, Result<Arc<JwtKeySet>, LoginError>>>;
+/// A request for the keys. It runs in its own task and updates the cache, even if no login waits
+/// for it any longer.
+#[derive(Clone)]
+struct KeyFetch {
+    started: Now,
+    /// A login that the cached keys can verify waits for the result only until this time.
+    refresh_deadline: Instant,
+    result: Shared<BoxFuture<'static, Result<Arc<JwtKeySet>, LoginError>>>,
+}
 
 struct KeySource {
     /// Whether `url` is an OpenID Connect provider rather than a JWKS document.
@@ -56,7 +64,7 @@ impl RemoteKeyCache {
     ) -> Option<Self> {
         let client = HttpsClient::new(ca_pem, REDIRECTS_MAX)?;
         let source = Arc::new(KeySource { is_discovery, url, client });
-        Some(Self { source, cached: ArcSwapOption::empty(), last_fetch: Mutex::new(None) })
+        Some(Self { source, cached: Arc::default(), last_fetch: Mutex::new(None) })
     }
 
     /// Returns the provider's key set if it satisfies `is_match`, e.g. by containing a JWT's
@@ -70,44 +78,45 @@ impl RemoteKeyCache {
         if let Some(set) = cached.as_ref().filter(|set| now.since(set.fetched_at) < KEYS_AGE_MAX) {
             return Ok(Some(Arc::clone(set)));
         }
-        let set = match (self.reuse_or_start_key_fetch(now).await, cached) {
-            (Ok(set), _) => set,
-            // Fall back to stale keys, so that a provider outage does not lock users out.
-            (Err(LoginError::Unreachable(_)), Some(cached))
-                if now.since(cached.fetched_at) < KEYS_STALE_MAX =>
-            {
-                return Ok(Some(cached));
-            }
-            (Err(error), _) => return Err(error),
+        let fetch = self.reuse_or_start_key_fetch(now);
+        let set = match cached.filter(|set| now.since(set.fetched_at) < KEYS_STALE_MAX) {
+            None => fetch.result.await?,
+            Some(stale) => match timeout_at(fetch.refresh_deadline, fetch.result).await {
+                // Fall back to stale keys, so that a provider outage does not lock users out.
+                Err(_) | Ok(Err(LoginError::Unreachable(_))) => return Ok(Some(stale)),
+                Ok(result) => result?,
+            },
         };
-        self.cached.store(Some(Arc::clone(&set)));
         Ok(Some(set).filter(|set| is_match(set)))
     }
 
-    /// Returns the future of the latest key fetch if that started recently, and starts a new fetch
+    /// Returns the latest key fetch if it is still running or started recently, and starts a new one
     /// otherwise. This rate-limits requests to the provider.
-    fn reuse_or_start_key_fetch(&self, now: Now) -> KeyFetchFuture {
+    fn reuse_or_start_key_fetch(&self, now: Now) -> KeyFetch {
         let mut last = self.last_fetch.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_recent = |(started, fetch): &&(Now, KeyFetchFuture)| {
-            let has_failed = fetch.peek().is_some_and(Result::is_err);
-            now.since(*started)
-                < if has_failed { FAILURE_RETRY_INTERVAL } else { KEYS_REFETCH_INTERVAL }
-        };
-        match last.as_ref().filter(is_recent) {
-            Some((_, fetch)) => fetch.clone(),
-            None => {
-                let source = Arc::clone(&self.source);
-                let fetch = async move {
-                    let fetched = source.fetch_key_set(now).await.map(Arc::new);
-                    fetched.inspect_err(|error| {
-                        tracing::warn!("cannot fetch keys for logins: {error}");
-                    })
-                };
-                let fetch = fetch.boxed().shared();
-                *last = Some((now, fetch.clone()));
-                fetch
+        last.take_if(|fetch| match fetch.result.peek() {
+            None => false,
+            Some(Ok(_)) => now.since(fetch.started) >= KEYS_REFETCH_INTERVAL,
+            Some(Err(_)) => now.since(fetch.started) >= FAILURE_RETRY_INTERVAL,
+        });
+        last.get_or_insert_with(|| self.start_key_fetch(now)).clone()
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "the requests' timeouts end the task")]
+    fn start_key_fetch(&self, now: Now) -> KeyFetch {
+        let source = Arc::clone(&self.source);
+        let cached = Arc::clone(&self.cached);
+        let fetch = async move {
+            let fetched = source.fetch_key_set(now).await.map(Arc::new);
+            match &fetched {
+                Ok(set) => cached.store(Some(Arc::clone(set))),
+                Err(error) => tracing::warn!("cannot fetch keys for logins: {error}"),
             }
-        }
+            fetched
+        };
+        let result = fetch.boxed().shared();
+        tokio::spawn(in_current_sim_process(result.clone()));
+        KeyFetch { started: now, refresh_deadline: Instant::now() + REFRESH_WAIT_MAX, result }
     }
 }
 
@@ -172,6 +181,10 @@ fn key_fetch_error(
 
 /// How long cached keys remain usable while the provider is down.
 const KEYS_STALE_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// How long after the start of a refresh the expired keys are used again. A responsive provider
+/// answers sooner, so that no login succeeds with a key that it has revoked.
+const REFRESH_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Minimum delay before a failed key fetch is retried.
 const FAILURE_RETRY_INTERVAL: Duration = Duration::from_secs(10);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use expect_test::expect;
 use lictor_base::model::time::Now;
@@ -11,17 +12,21 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 
 use super::{JwtSigner, NOW, login_outcome};
-use crate::login::LoginVerifier;
+use crate::login::{LoginVerifier, REQUEST_TIMEOUT};
+
+const HANG: &str = "hang";
 
 type ResponsesByPath = Arc<Mutex<BTreeMap<String, Value>>>;
 
 type ReceivedRequests = Arc<Mutex<Vec<String>>>;
 
-/// A fake identity provider. It serves a fixed response per path (`null` means 500) and records all
-/// requests.
+/// A fake identity provider. It serves a fixed response per path and records all requests. `null`
+/// means 500, a number is a status, and [`HANG`] delays the response until it is replaced. Like
+/// Kubernetes, it offers a key set only as `application/jwk-set+json`.
 struct FakeProvider {
     url: String,
     /// The provider's self-signed certificate.
@@ -96,16 +101,23 @@ async fn serve_connection(
     let authorization =
         authorization.map(|authorization| format!(" as {authorization}")).unwrap_or_default();
     requests.lock().unwrap().push(format!("{path}{authorization} {body}").trim().to_owned());
-    let response = responses.lock().unwrap().get(&path).cloned();
-    let status = match response {
-        Some(Value::Null) => "500 Internal Server Error",
-        Some(_) => "200 OK",
-        None => "404 Not Found",
+    let find_response = || responses.lock().unwrap().get(&path).cloned();
+    while find_response() == Some(json!(HANG)) {
+        sleep(Duration::from_millis(10)).await;
+    }
+    let response = find_response();
+    let status = match &response {
+        Some(Value::Null) => 500,
+        Some(Value::Number(status)) => status.as_u64().unwrap(),
+        Some(set) if set.get("keys").is_some() && !head.contains("application/jwk-set+json") => 406,
+        Some(_) => 200,
+        None => 404,
     };
     let body = response.unwrap_or_default().to_string();
     let length = body.len();
-    let text =
-        format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}");
+    let text = format!(
+        "HTTP/1.1 {status} \r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
+    );
     stream.write_all(text.as_bytes()).await.unwrap();
     stream.shutdown().await.unwrap();
 }
@@ -159,6 +171,41 @@ async fn key_refetch_is_rate_limited() {
     idp.responses.lock().unwrap().clear();
     let later = tomorrow + 60;
     assert_eq!(login_outcome(&verifier, &sign_with(&new, "2", later), later).await, absent);
+}
+
+#[tokio::test]
+async fn cached_keys_outlast_a_rate_limit_and_a_hanging_provider() {
+    let idp = FakeProvider::start().await;
+    let signer = JwtSigner::new();
+    let settings = json!({ "JWKSURL": format!("{}/keys", idp.url), "JWKSCACert": idp.pem });
+    let verifier = LoginVerifier::new("jwt", &settings.to_string()).unwrap();
+    let log_in = async |at: u64| {
+        let token = signer.sign(&json!({ "alg": "ES256" }), &json!({ "iat": at }));
+        let outcome = timeout(REQUEST_TIMEOUT / 2, login_outcome(&verifier, &token, at)).await;
+        outcome.expect("the login must not wait for the provider's timeout")
+    };
+    let identity = r#"{"value":{},"list":{}}"#;
+    idp.set_response("/keys", json!({ "keys": [signer.to_jwk("1")] }));
+    assert_eq!(log_in(NOW).await, identity);
+
+    idp.set_response("/keys", json!(429));
+    assert_eq!(log_in(NOW + 1_000).await, identity);
+
+    // The logins share one request, however long it takes.
+    idp.set_response("/keys", json!(HANG));
+    for second in 2_000..2_020 {
+        assert_eq!(log_in(NOW + second).await, identity);
+    }
+
+    // The late response still revokes the key.
+    idp.set_response("/keys", json!({ "keys": [] }));
+    let revocation = async {
+        while log_in(NOW + 2_000).await == identity {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(REQUEST_TIMEOUT, revocation).await.expect("the key must be revoked");
+    assert_eq!(idp.take_requests(), ["/keys"; 3]);
 }
 
 #[tokio::test]
