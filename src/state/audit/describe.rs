@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use lictor_base::model::check::{Check, is_maintenance_id, redacted_first_line};
 use lictor_base::model::cluster::enrolment::{JoinToken, Machine};
+use lictor_base::model::definition::Probe;
 use lictor_base::model::maintenance::MaintenanceTarget;
-use lictor_base::model::marker::{ENDING_MAINTENANCE_NAME, WITHDRAWAL_PREFIX};
-use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
+use lictor_base::model::marker::ENDING_MAINTENANCE_NAME;
+use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::report::audit::{AuditCaller, AuditKind, AuditedChange};
 use lictor_base::model::uuid_text::UuidText;
 
@@ -25,6 +26,9 @@ pub(super) struct DescribedChange {
     pub(super) change: AuditedChange,
     /// Whether the ID names nothing unless the command succeeds.
     pub(super) is_id_new: bool,
+    /// Whether an agent makes such a change by itself, to finish one that has a record. It is then
+    /// not recorded, unlike the same change in a request for the catalog.
+    pub(super) is_follow_up: bool,
 }
 
 /// `catalog` is the state before the command.
@@ -107,8 +111,7 @@ pub(super) fn describe_edited_check(
 ) -> Option<DescribedChange> {
     let Registration { node, checks, .. } = command.registrations().next()?;
     let check = checks.first().filter(|it| !is_maintenance_id(it.id.as_str()))?;
-    let service = check.service_id.as_ref().and_then(|id| find_service_name(catalog, node, id));
-    Some(on_node("update check", check.id.as_str(), node, service))
+    Some(on_check("update check", &check.id, catalog, node, check.service_id.as_ref()))
 }
 
 /// Returns the name and the accessor ID of a token, without its secret.
@@ -125,7 +128,7 @@ pub fn describe_token(token: &AclToken) -> AuditCaller {
 
 impl DescribedChange {
     pub(super) fn new(category: AuditCategory, change: AuditedChange) -> Self {
-        Self { category, change, is_id_new: false }
+        Self { category, change, is_id_new: false, is_follow_up: false }
     }
 }
 
@@ -181,27 +184,37 @@ fn describe_registration(
     for check in checks {
         let stored = entry.and_then(|it| it.checks.get(&check.id)).map(AsRef::as_ref);
         let owner = check.service_id.as_ref();
-        if is_maintenance_id(check.id.as_str()) {
-            let action = find_maintenance_action(check, stored);
-            let target = maintenance_target(node, owner);
-            changes.extend(action.map(|it| describe_maintenance(catalog, it, &target)));
+        let is_maintenance = is_maintenance_id(check.id.as_str());
+        if is_maintenance && let Some(action) = find_maintenance_action(check, stored) {
+            changes.push(describe_maintenance(catalog, action, &maintenance_target(node, owner)));
         } else if !is_result(check, stored)
             && service.as_ref().is_none_or(|it| owner != Some(&it.id))
         {
-            let name = owner.and_then(|id| find_service_name(catalog, node, id));
-            changes.push(on_node("register check", check.id.as_str(), node, name));
+            let change = on_check("register check", &check.id, catalog, node, owner);
+            let is_follow_up = is_maintenance && is_ending_step(&check.name, &check.kind);
+            changes.push(DescribedChange { is_follow_up, ..change });
         }
     }
     changes
 }
 
-/// Returns whether registering a check only reports its status. A withdrawal is a copy of a result.
+/// Returns whether registering a check only reports the result of a probe.
 fn is_result(check: &CheckRegistration, stored: Option<&Check>) -> bool {
-    check.id.as_str().starts_with(WITHDRAWAL_PREFIX)
-        || stored.is_some_and(|stored| {
-            stored.service.as_ref().map(|it| &it.id) == check.service_id.as_ref()
-                && stored.definition.as_deref() == check.definition.as_deref()
-        })
+    let Some(stored) = stored else { return false };
+    // No probe decides the status of a reserved check. IDs that differ only in case replace each
+    // other, as a withdrawal and a maintenance check do.
+    let is_reserved = stored.is_leader_managed() || is_maintenance_id(stored.id.folded());
+    let is_same_state = stored.status == check.status && stored.name == check.name;
+    stored.id.as_str() == check.id.as_str()
+        && stored.service.as_ref().map(|it| &it.id) == check.service_id.as_ref()
+        && stored.definition.as_deref() == check.definition.as_deref()
+        && (is_same_state || !is_reserved)
+}
+
+/// Returns whether a maintenance check with this name and type is the one that excludes an instance
+/// until its checks have run again.
+fn is_ending_step(name: &str, kind: &str) -> bool {
+    name == ENDING_MAINTENANCE_NAME && kind == Probe::Maintenance.kind()
 }
 
 /// An agent ends a maintenance in two steps, of which only the first is its caller's.
@@ -223,20 +236,28 @@ fn describe_deregistration(
     vec![match target {
         DeregistrationTarget::Node => return describe_node_removal(catalog, node),
         DeregistrationTarget::Service(id) => {
-            on_node("deregister instance", id.as_str(), node, find_service_name(catalog, node, id))
+            let service = find_service_name(catalog, node, id);
+            let mut removal = on_node("deregister instance", id.as_str(), node, service);
+            removal.change.has_unknown_service = service.is_none();
+            removal
         }
         DeregistrationTarget::Check(id) => {
             let stored = catalog.node(node.folded()).and_then(|it| it.checks.get(id));
             let owner = stored.and_then(|it| it.service.as_ref());
+            let owner = owner.map(|it| &it.id);
+            let mut removal = on_check("deregister check", id, catalog, node, owner);
             match stored {
-                Some(it) if it.is_ending_maintenance() => return Vec::new(),
-                Some(it) if it.id.as_str().starts_with(WITHDRAWAL_PREFIX) => return Vec::new(),
-                Some(it) if it.is_maintenance() => describe_maintenance(
-                    catalog,
-                    END,
-                    &maintenance_target(node, owner.map(|it| &it.id)),
-                ),
-                _ => on_node("deregister check", id.as_str(), node, owner.map(|it| &it.name)),
+                Some(it) if it.is_ending_maintenance() => {
+                    DescribedChange { is_follow_up: is_ending_step(&it.name, &it.kind), ..removal }
+                }
+                Some(it) if it.is_maintenance() => {
+                    describe_maintenance(catalog, END, &maintenance_target(node, owner))
+                }
+                Some(_) => removal,
+                None => {
+                    removal.change.has_unknown_service = true;
+                    removal
+                }
             }
         }
     }]
@@ -264,8 +285,12 @@ fn describe_maintenance(
         }
         MaintenanceTarget::Service(name) => (name.as_str(), Some(name)),
     };
-    let change = AuditedChange::new(AuditKind::Maintenance, action, name);
-    in_catalog(AuditedChange { service: service.cloned(), node: target.node().cloned(), ..change })
+    in_catalog(AuditedChange {
+        service: service.cloned(),
+        has_unknown_service: service.is_none() && !name.is_empty(),
+        node: target.node().cloned(),
+        ..AuditedChange::new(AuditKind::Maintenance, action, name)
+    })
 }
 
 fn maintenance_target(node: &NodeName, instance: Option<&ServiceId>) -> MaintenanceTarget {
@@ -391,7 +416,7 @@ fn describe_permissions(catalog: &Catalog, command: &Command) -> Option<Describe
         }
         None => unnamed_change(AuditKind::Acl, "delete an ACL object that does not exist"),
     };
-    Some(DescribedChange { category: AuditCategory::Policies, change, is_id_new })
+    Some(DescribedChange { is_id_new, ..DescribedChange::new(AuditCategory::Policies, change) })
 }
 
 fn describe_join_token(action: &'static str, token: Option<&JoinToken>) -> DescribedChange {
@@ -417,6 +442,20 @@ fn find_service_name<'a>(
     id: &ServiceId,
 ) -> Option<&'a ServiceName> {
     Some(&catalog.node(node.folded())?.services.get(id)?.name)
+}
+
+/// Describes a change of the check `id`, which belongs to the instance `owner` or else to the node.
+fn on_check(
+    action: &'static str,
+    id: &CheckId,
+    catalog: &Catalog,
+    node: &NodeName,
+    owner: Option<&ServiceId>,
+) -> DescribedChange {
+    let service = owner.and_then(|owner| find_service_name(catalog, node, owner));
+    let mut described = on_node(action, id.as_str(), node, service);
+    described.change.has_unknown_service = owner.is_some() && service.is_none();
+    described
 }
 
 fn on_node(

@@ -143,6 +143,8 @@ impl Auditor {
         };
         let view = self.reader.load();
         let mut changes = describe_command(&view, command);
+        let is_sync = requester.credential == Credential::AgentToken;
+        changes.retain(|it| !(is_sync && it.is_follow_up));
         if changes.is_empty() && author.has_edited_check {
             changes.extend(describe_edited_check(&view, command));
         }
@@ -286,7 +288,7 @@ impl Drop for PendingAudit<'_> {
             result == AuditResult::Denied || (caller.is_none() && result != AuditResult::Ok);
         let caller = caller.unwrap_or_else(|| name_caller("unknown token"));
         let time = AuditTime((auditor.clock)());
-        for DescribedChange { category, mut change, is_id_new } in self.changes.drain(..) {
+        for DescribedChange { category, mut change, is_id_new, .. } in self.changes.drain(..) {
             if is_id_new && matches!(result, AuditResult::Denied | AuditResult::Failed) {
                 change.id = None;
             }

@@ -79,6 +79,9 @@ pub struct AuditedChange {
     pub id: Option<UuidText>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<ServiceName>,
+    /// Whether the target may belong to a service that the catalog did not name at the time.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_unknown_service: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<NodeName>,
 }
@@ -231,7 +234,15 @@ impl AuditedChange {
             Some((kept, [_, ..])) => format!("{}…", String::from_utf8_lossy(kept)),
             _ => String::from_utf8_lossy(target).into_owned(),
         };
-        Self { kind, action: action.into(), target, id: None, service: None, node: None }
+        Self {
+            kind,
+            action: action.into(),
+            target,
+            id: None,
+            service: None,
+            has_unknown_service: false,
+            node: None,
+        }
     }
 }
 
