@@ -165,6 +165,7 @@ impl Agent {
             refused: Mutex::default(),
             removed_tokens: RemovedTokens::default(),
             refused_items: Mutex::default(),
+            synced_changes: Mutex::default(),
             leave: leave_receiver,
         };
         tasks.spawn(in_current_sim_process(supervise_sync(syncer, stop.clone())));
@@ -381,14 +382,17 @@ impl Agent {
     }
 
     /// Deregisters this node with its services and checks from the catalog, and stops syncing.
-    /// If it `may_return`, the standbys of its primaries wait before they take over.
+    /// If it `may_return`, the standbys of its primaries wait before they take over. The audit log
+    /// names the caller of [`Agent::on_behalf_of`].
     ///
     /// # Errors
     /// Returns [`AgentError::Storage`] with the catalog's error message if the deregistration
     /// fails, or if the agent has already stopped syncing.
     pub async fn leave(&self, may_return: bool) -> Result<(), AgentError> {
         let (done, reply) = oneshot::channel();
-        let request = LeaveRequest { may_return, done };
+        // The source tells the history that the agent has left, and was not deregistered.
+        let author = Author { source: ChangeSource::Agent, ..self.author.clone() };
+        let request = LeaveRequest { may_return, author, done };
         self.leave.send(request).await.map_err(|_| shutting_down_error())?;
         reply.await.unwrap_or(Ok(())).map_err(AgentError::Storage)
     }

@@ -186,7 +186,7 @@ impl AgentBackend for StubBackend {
     fn summarize_config(&self, _: OutlineSource) -> BackendFuture<'_, ConfigOutline> {
         Box::pin(async { Ok(ConfigOutline::default()) })
     }
-    fn leave_cluster(&self) -> BackendFuture<'_> {
+    fn leave_cluster(&self, _: Principal) -> BackendFuture<'_> {
         Box::pin(async { Ok(()) })
     }
     fn members(&self) -> Vec<Member> {

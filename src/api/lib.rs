@@ -148,7 +148,7 @@ pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
     /// Returns a summary of the running or on-disk configuration, without secrets.
     fn summarize_config(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline>;
     /// Leaves the cluster and shuts down gracefully. Resolves once other members know of the leave.
-    fn leave_cluster(&self) -> BackendFuture<'_>;
+    fn leave_cluster(&self, caller: Principal) -> BackendFuture<'_>;
     /// Returns the members of the LAN gossip pool, always including this node.
     fn members(&self) -> Vec<Member>;
     /// Returns the members of the WAN gossip pool, i.e. the servers of all datacenters, named

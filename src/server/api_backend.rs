@@ -61,12 +61,17 @@ pub(crate) enum MainLoopRequest {
     /// Reloads the configuration and replies with the result.
     Reload(ReloadReport, oneshot::Sender<Result<ReloadOutcome, String>>),
     Outline(OutlineSource, oneshot::Sender<Result<ConfigOutline, String>>),
-    /// Leaves the cluster and shuts down. The reply is sent once the other members have been
-    /// notified.
-    Leave(oneshot::Sender<()>),
+    /// Leaves the cluster and shuts down.
+    Leave(RequestedLeave),
     /// Shuts down with a failure exit code and logs the given reason.
     Fail(String),
     Move(Box<AddressMove>),
+}
+
+pub(crate) struct RequestedLeave {
+    pub(crate) caller: Principal,
+    /// Receives a reply once the other members have been notified.
+    pub(crate) left: oneshot::Sender<()>,
 }
 
 /// The HTTP API's handle to the running agent.
@@ -155,12 +160,13 @@ impl AgentBackend for RunningAgentHandle {
         Box::pin(self.send_to_main_loop(move |result| MainLoopRequest::Outline(source, result)))
     }
 
-    fn leave_cluster(&self) -> BackendFuture<'_> {
+    fn leave_cluster(&self, caller: Principal) -> BackendFuture<'_> {
         Box::pin(async {
             let (left_sender, left) = oneshot::channel();
+            let request = RequestedLeave { caller, left: left_sender };
             // Do not wait if the main loop's request queue is full: a shutdown or a series of
             // reloads is then already in progress.
-            if self.requests.try_send(MainLoopRequest::Leave(left_sender)).is_ok() {
+            if self.requests.try_send(MainLoopRequest::Leave(request)).is_ok() {
                 // Limit the wait, so that the leave request returns even if the servers are
                 // unreachable.
                 let _ = tokio::time::timeout(LEAVE_TIMEOUT, left).await;

@@ -71,17 +71,23 @@ impl CatalogSyncer {
         outcome
     }
 
-    async fn propose_and_log_errors(&self, command: Command) -> SyncOutcome {
+    async fn propose_and_log_errors(&self, mut command: Command) -> SyncOutcome {
         let subject = describe_command(&command);
         let service = find_service_name(&command, &self.local.load());
         let principals = self.principal_selector().list_candidates(&command).await;
         let hint = acl_denial_hint(principals.first().unwrap_or(&Principal::Anonymous), &command);
         let local = self.local.load_full();
         let planned_from = self.baseline.as_ref().map_or(&*local, |it| &it.local);
-        let author = planned_from.find_author(&command, self.clock.now());
+        let now = self.clock.now();
+        planned_from.move_edited_check_first(&mut command, &lock(&self.synced_changes), now);
+        let author = planned_from.find_author(&command, &lock(&self.synced_changes), now);
+        let changes = planned_from.list_changes_in(&command);
         match self.field_mask.propose(author, &principals, command).await {
             Ok(reply) => match reply.into_result() {
-                Ok(true) => SyncOutcome::InSync,
+                Ok(true) => {
+                    lock(&self.synced_changes).add(changes, now);
+                    SyncOutcome::InSync
+                }
                 // Not expected: only CAS and lock commands return `false`, and sync proposes
                 // neither.
                 Ok(false) => SyncOutcome::Refused,
@@ -138,14 +144,18 @@ impl CatalogSyncer {
     }
 
     /// Deregisters the local node, with its services and checks, from the catalog.
-    pub(super) async fn deregister_node(&self, may_return: bool) -> Result<(), String> {
+    pub(super) async fn deregister_node(
+        &self,
+        may_return: bool,
+        author: Author,
+    ) -> Result<(), String> {
         let node = self.options.node.clone();
         let command = if may_return && CommandLevel::TAKEOVER <= self.proposer.command_level() {
             FailoverAction::Leave(node).into()
         } else {
             Command::Deregister(Deregistration::of_node(node))
         };
-        match self.proposer.propose(&Principal::Agent, command).await {
+        match self.proposer.propose_from(author, &Principal::Agent, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => Ok(()),
                 Ok(false) => Err("the catalog rejected the deregistration".to_owned()),

@@ -21,6 +21,7 @@ use lictor_state::publish::ViewReader;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::change_log::authors::SyncedChanges;
 use crate::clock::AgentClock;
 use crate::sync::deferral::DeferredOutputs;
 use crate::sync::fields::FieldMask;
@@ -85,12 +86,14 @@ pub(crate) struct CatalogSyncer {
     /// retry them.
     pub(crate) refused_items: Mutex<BTreeSet<SyncedItem>>,
     pub(crate) removed_tokens: RemovedTokens,
+    pub(crate) synced_changes: Mutex<SyncedChanges>,
     pub(crate) leave: mpsc::Receiver<LeaveRequest>,
 }
 
 /// The request of [`Agent::leave`](crate::Agent::leave).
 pub(crate) struct LeaveRequest {
     pub(crate) may_return: bool,
+    pub(crate) author: Author,
     pub(crate) done: oneshot::Sender<Result<(), String>>,
 }
 
@@ -131,9 +134,9 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
             biased;
             // Poll shutdown and leave first, so that a stream of changes cannot starve them.
             () = stop.cancelled() => break,
-            Some(LeaveRequest { may_return, done }) = syncer.leave.recv() => {
+            Some(LeaveRequest { may_return, author, done }) = syncer.leave.recv() => {
                 // The receiver has been dropped if the caller stopped waiting.
-                let _ = done.send(syncer.deregister_node(may_return).await);
+                let _ = done.send(syncer.deregister_node(may_return, author).await);
                 break;
             }
             () = syncer.field_mask.wait_for_higher_level() => is_upgraded = true,

@@ -156,6 +156,7 @@ fn describe_statement(record: &AuditRecord) -> Option<String> {
     Some(match (&author.caller, author.source) {
         (Some(caller), _) if caller.accessor.is_some() && *caller == record.caller => return None,
         (Some(caller), _) => format!("requested by {caller}"),
+        (None, ChangeSource::Agent) => "its own write".to_owned(),
         (None, ChangeSource::File) => "from its files".to_owned(),
         (None, ChangeSource::Container) => "from a container".to_owned(),
         (None, source) => format!("by {}", source.as_str()),

@@ -16,6 +16,7 @@ use lictor_base::accept::ConnectionLimiter;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::tls::AgentTls;
 use lictor_config::{Config, ConfigOutline, ConfigSources, ReloadOutcome};
+use lictor_state::acl::Authorizer;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
@@ -23,7 +24,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::address::AddressMove;
-use crate::api_backend::MainLoopRequest;
+use crate::api_backend::{MainLoopRequest, RequestedLeave};
 use crate::catalog_access::CatalogBackend;
 use crate::cluster::ClusterService;
 use crate::diagnostics::ClusterDiagnostics;
@@ -113,11 +114,11 @@ pub(crate) enum StopSignal {
 
 /// An event that wakes the main loop.
 enum MainLoopEvent {
-    /// Shuts the agent down. If `is_leave` is set, it first leaves the cluster, and signals the
-    /// `left` channel once the other members have been notified.
+    /// Shuts the agent down. If `is_leave` is set, it first leaves the cluster. `request` is
+    /// `None` for a signal.
     Stop {
         is_leave: bool,
-        left: Option<oneshot::Sender<()>>,
+        request: Option<RequestedLeave>,
     },
     /// Reloads the configuration and sends the result to the channel, if any.
     Reload(ReloadReport, Option<oneshot::Sender<Result<ReloadOutcome, String>>>),
@@ -139,9 +140,9 @@ impl RunningAgent {
         mut signals: AgentSignals,
         mut config_watcher: Option<ConfigWatcher>,
     ) -> ExitCode {
-        let (is_leave, left) = loop {
+        let (is_leave, request) = loop {
             match self.next_event(&mut signals, config_watcher.as_mut()).await {
-                MainLoopEvent::Stop { is_leave, left } => break (is_leave, left),
+                MainLoopEvent::Stop { is_leave, request } => break (is_leave, request),
                 MainLoopEvent::RaftFailed(reason) => {
                     tracing::error!(
                         reason,
@@ -188,7 +189,7 @@ impl RunningAgent {
             // A second signal aborts the graceful shutdown at any stage.
             biased;
             _ = signals.stop.next() => ExitCode::FAILURE,
-            () = self.shutdown_gracefully(is_leave, left) => ExitCode::SUCCESS,
+            () = self.shutdown_gracefully(is_leave, request) => ExitCode::SUCCESS,
         }
     }
 
@@ -208,7 +209,7 @@ impl RunningAgent {
             // Priority order: shutdown, reloads, API requests, then signatures.
             biased;
             Some(signal) = signals.stop.next() => {
-                MainLoopEvent::Stop { is_leave: self.leaves_on(&signal), left: None }
+                MainLoopEvent::Stop { is_leave: self.leaves_on(&signal), request: None }
             }
             reason = self.backend.wait_for_fatal_raft_error() => MainLoopEvent::RaftFailed(reason),
             _ = signals.hangup.next() => {
@@ -220,7 +221,9 @@ impl RunningAgent {
                 MainLoopEvent::Reload(ReloadReport::Nothing, None)
             }
             Some(request) = self.requests.recv() => match request {
-                MainLoopRequest::Leave(left) => MainLoopEvent::Stop { is_leave: true, left: Some(left) },
+                MainLoopRequest::Leave(request) => {
+                    MainLoopEvent::Stop { is_leave: true, request: Some(request) }
+                }
                 MainLoopRequest::Move(moved) => MainLoopEvent::Move(moved),
                 MainLoopRequest::Fail(reason) => MainLoopEvent::Failed(reason),
                 MainLoopRequest::Reload(report, result) => MainLoopEvent::Reload(report, Some(result)),
@@ -230,22 +233,27 @@ impl RunningAgent {
         }
     }
 
-    async fn shutdown_gracefully(mut self, mut is_leave: bool, left: Option<oneshot::Sender<()>>) {
+    async fn shutdown_gracefully(mut self, mut is_leave: bool, request: Option<RequestedLeave>) {
         notify::send_stopping();
         tracing::info!(leaves = is_leave, "stopping");
         self.shutdown.leader.cancel();
         self.watches.stop().await;
         let has_primary = self.agent.local().services.values().any(|it| !it.definition.failback.0);
         // A signal, unlike a request, is also part of a restart.
-        let may_return = has_primary && left.is_none();
-        if is_leave && let Err(error) = self.agent.leave(may_return).await {
+        let may_return = has_primary && request.is_none();
+        let agent = match &request {
+            // The API has authorized the request.
+            Some(request) => self.agent.on_behalf_of(&request.caller, &Authorizer::allow_all()),
+            None => self.agent.clone(),
+        };
+        if is_leave && let Err(error) = agent.leave(may_return).await {
             tracing::warn!(error = %error, "failed to record in the catalog that this agent is leaving");
             // After a leave through gossip alone, a standby would take over at once.
             is_leave = !may_return;
         }
         self.cluster.step_down(is_leave).await;
         // Ignore a failed send: the HTTP client may have disconnected.
-        let _ = left.map(|left| left.send(()));
+        let _ = request.map(|request| request.left.send(()));
         self.shutdown.http.cancel();
         while self.tasks.join_next().await.is_some() {}
         self.shutdown.agent.cancel();

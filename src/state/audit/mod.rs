@@ -151,12 +151,7 @@ impl Auditor {
         if changes.is_empty() {
             return None;
         }
-        let has_statement =
-            requester.credential == Credential::AgentToken && author.source != ChangeSource::Agent;
-        let stated_author = has_statement.then(|| StatedAuthor {
-            source: author.source,
-            caller: author.caller.as_ref().and_then(|it| self.identify(&it.into())),
-        });
+        let stated_author = is_sync.then(|| self.describe_stated_author(author));
         let caller = self.identify_caller(&requester, principal);
         let (auditor, result) = (self, AuditResult::Unknown);
         Some(Box::new(PendingAudit {
@@ -205,6 +200,20 @@ impl Auditor {
     pub fn swap_queue(&self, category: AuditCategory, batch: &mut QueuedRecords) {
         if let Some(queue) = self.queue(category) {
             std::mem::swap(&mut *lock(&queue.queued), batch);
+        }
+    }
+
+    /// An agent syncs an instance with the token that registered it, so only this statement
+    /// distinguishes the agent's own writes from the requests of that token.
+    fn describe_stated_author(&self, author: &Author) -> StatedAuthor {
+        match &author.caller {
+            Some(_) if author.is_already_synced => {
+                StatedAuthor { source: ChangeSource::Agent, caller: None }
+            }
+            Some(caller) => {
+                StatedAuthor { source: ChangeSource::Api, caller: self.identify(&caller.into()) }
+            }
+            None => StatedAuthor { source: author.source, caller: None },
         }
     }
 

@@ -204,7 +204,7 @@ async fn leave_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl
         .can_write_agent(&api.options.node)
         .or_deny("agent:write", api.options.node.as_str())?;
-    api.services.backend.leave_cluster().await.map_err(ApiError::Refused)?;
+    api.services.backend.leave_cluster(call.principal.clone()).await.map_err(ApiError::Refused)?;
     Ok(empty_ok_response())
 }
 

@@ -35,10 +35,14 @@ pub struct Author {
     /// The API caller. It is identified by its secret, so that an agent can name only a token that
     /// it has seen.
     pub caller: Option<RemotePrincipal>,
-    /// Whether the author has recently edited the command's check. The catalog lacks the definitions
+    /// Whether the author has edited the command's first check. The catalog lacks the definitions
     /// of an agent's checks, so the command itself looks like a result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_edited_check: bool,
+    /// Whether the author's change has already reached the catalog. The command is then the agent's
+    /// own, such as a repair.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_already_synced: bool,
     /// Set by the server that has received the request, for its audit log.
     #[serde(skip)]
     pub requester: Option<Box<Requester>>,
