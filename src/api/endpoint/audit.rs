@@ -27,10 +27,14 @@ async fn list_records(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let query = parse_query(&api, &call)?;
     // Admit the request before it causes work on every server.
     api.read_pool.run_alone(call.read_caller(), || ()).await?;
-    let (report, is_filtered) =
+    let (mut report, is_filtered) =
         api.services.backend.collect_audit_records(query, &call.principal).await;
     call.record_if_hidden_by_acl(!is_filtered);
-    api.read_pool.resume(call.peer, || json_response_without_index(&call, &report)).await
+    let respond = || {
+        call.acl.hide_audited_origins(&mut report);
+        json_response_without_index(&call, &report)
+    };
+    api.read_pool.resume(call.peer, respond).await
 }
 
 fn parse_query(api: &Api, call: &ApiCall) -> Result<AuditQuery, ApiError> {

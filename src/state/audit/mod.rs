@@ -11,6 +11,7 @@
 //!   records of its own category.
 
 mod describe;
+mod visibility;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,8 +20,8 @@ use lictor_base::model::limits::AUDIT_QUEUED_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::{
-    AuditCaller, AuditKind, AuditRecord, AuditResult, AuditTime, AuditedChange, Credential,
-    Requester, StatedAuthor,
+    AuditCaller, AuditRecord, AuditResult, AuditTime, AuditedChange, Credential, Requester,
+    StatedAuthor,
 };
 use lictor_base::model::report::history::{Author, ChangeSource};
 use lictor_base::model::time::Now;
@@ -31,8 +32,8 @@ use tokio::sync::Notify;
 
 pub use self::describe::describe_token;
 use self::describe::{DescribedChange, describe_command, describe_edited_check};
+use crate::acl::TokenResolver;
 use crate::acl::stored::SecretHash;
-use crate::acl::{Authorizer, TokenResolver};
 use crate::catalog::{Command, Reply};
 use crate::cluster::ProposeError;
 use crate::publish::ViewReader;
@@ -382,36 +383,6 @@ impl AuditCategory {
 
     fn is_logged(self) -> bool {
         !matches!(self, Self::Keys | Self::Catalog | Self::Denials)
-    }
-}
-
-impl Authorizer {
-    /// Returns whether the token may read the target of a change. Every record also needs `acl:read`.
-    #[must_use]
-    pub fn can_read_audited_change(&self, change: &AuditedChange) -> bool {
-        let target = change.target.as_str();
-        let can_read_target = match change.kind {
-            AuditKind::Key if change.action == AuditedChange::DELETE_TREE => {
-                self.can_read_key(target)
-            }
-            _ if target.is_empty() => true,
-            AuditKind::Key => self.can_read_key(target),
-            AuditKind::Query => self.can_read_query(target) || self.can_write_acl(),
-            AuditKind::Server => self.can_read_operator(),
-            // DNS serves a zone to everyone, and the other targets are nodes, services or ACLs.
-            AuditKind::Registration
-            | AuditKind::Maintenance
-            | AuditKind::Zone
-            | AuditKind::Acl
-            | AuditKind::Enrolment
-            | AuditKind::Ca
-            | AuditKind::Keyring
-            | AuditKind::Snapshot => true,
-            AuditKind::Other => self.can_write_acl(),
-        };
-        can_read_target
-            && change.service.as_ref().is_none_or(|it| self.can_read_service(it))
-            && change.node.as_ref().is_none_or(|it| self.can_read_node(it))
     }
 }
 

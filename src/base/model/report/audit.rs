@@ -231,7 +231,7 @@ impl AuditedChange {
     pub fn new(kind: AuditKind, action: &'static str, target: impl AsRef<[u8]>) -> Self {
         let target = target.as_ref();
         let target = match target.split_at_checked(AUDIT_TARGET_BYTES_MAX) {
-            Some((kept, [_, ..])) => format!("{}…", String::from_utf8_lossy(kept)),
+            Some((kept, [_, ..])) => format!("{}{ELLIPSIS}", String::from_utf8_lossy(kept)),
             _ => String::from_utf8_lossy(target).into_owned(),
         };
         Self {
@@ -244,11 +244,20 @@ impl AuditedChange {
             node: None,
         }
     }
+
+    /// Returns the start of the target if [`Self::new`] may have shortened it.
+    #[must_use]
+    pub fn truncated_target(&self) -> Option<&str> {
+        let start = self.target.strip_suffix(ELLIPSIS)?;
+        // The limit may have split a character.
+        Some(start.trim_end_matches(char::REPLACEMENT_CHARACTER))
+    }
 }
 
 impl AuditQuery {
+    /// Applies all filters except the names in `key_prefix` and `service`.
     #[must_use]
-    pub fn matches(&self, record: &AuditRecord) -> bool {
+    pub fn matches_any_target(&self, record: &AuditRecord) -> bool {
         let change = &record.change;
         let has_accessor = |prefix: &String| {
             let author = record.stated_author.as_ref().and_then(|it| it.caller.as_ref());
@@ -256,17 +265,22 @@ impl AuditQuery {
             let mut ids = ids.chain(author.map(|it| &it.accessor)).flatten();
             ids.any(|id| id.as_str().to_ascii_lowercase().starts_with(prefix))
         };
-        let affects_keys = |prefix: &String| {
-            let is_tree = change.action == AuditedChange::DELETE_TREE;
-            change.kind == AuditKind::Key
-                && (change.target.starts_with(prefix)
-                    || (is_tree && prefix.starts_with(&change.target)))
-        };
         self.overlaps(record.time.0, record.end().0)
             && self.accessor.as_ref().is_none_or(has_accessor)
-            && self.key_prefix.as_ref().is_none_or(affects_keys)
-            && (self.service.is_none() || self.service == change.service)
+            && (self.key_prefix.is_none() || change.kind == AuditKind::Key)
+            && (self.service.is_none() || change.service.is_some())
             && (self.kinds.is_empty() || self.kinds.contains(&change.kind))
+    }
+
+    /// Applies the names in `key_prefix` and `service`.
+    #[must_use]
+    pub fn matches_target(&self, change: &AuditedChange) -> bool {
+        let affects_keys = |prefix: &String| {
+            let is_tree = change.action == AuditedChange::DELETE_TREE;
+            change.target.starts_with(prefix) || (is_tree && prefix.starts_with(&change.target))
+        };
+        self.key_prefix.as_ref().is_none_or(affects_keys)
+            && (self.service.is_none() || self.service == change.service)
     }
 
     #[must_use]
@@ -436,3 +450,6 @@ fn quote_if<'a>(text: &'a str, separator: &str) -> Cow<'a, str> {
         text.into()
     }
 }
+
+/// Ends a target that was shortened.
+const ELLIPSIS: char = '…';

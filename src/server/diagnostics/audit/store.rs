@@ -158,7 +158,12 @@ impl AuditStore {
                 break;
             }
             let count = segment.read(|record, bytes| {
-                if query.matches(&record) && is_visible(&record) {
+                // The caller learns whether a record was hidden. That must not depend on the names
+                // in the query, or it could guess a hidden one letter by letter.
+                if query.matches_any_target(&record)
+                    && is_visible(&record)
+                    && query.matches_target(&record.change)
+                {
                     page.add(record, bytes);
                 }
             });
