@@ -34,6 +34,7 @@ use crate::cluster::pool::PoolHandle;
 use crate::diagnostics::ClusterDiagnostics;
 use crate::dns::DnsCatalog;
 use crate::host::Host;
+use crate::recovery::start_and_note_recovery;
 use crate::relay::ServerRelay;
 use crate::start::settings::{self, AgentIdentity};
 use crate::tokens::{
@@ -124,7 +125,8 @@ impl CatalogAccess {
         let (resolver, missing) = sources.build_resolver(config, &identity.node, &tokens);
         let options =
             settings::build_raft_options(config, identity, data_dir, rpc, Arc::clone(&resolver));
-        let raft = host.start_raft(options, publisher).await?;
+        let start_raft = host.start_raft(options, publisher);
+        let raft = start_and_note_recovery(config.data_dir.as_deref(), start_raft).await?;
         if let Some(dir) = &config.data_dir {
             DenyRecord::store(tokens.settings().deny_record(), dir);
         }

@@ -25,6 +25,9 @@ use lictor_state::catalog::{Catalog, Command, Reply};
 use lictor_state::cluster::{NullTransport, Proposer as _};
 use lictor_state::publish::view_channel;
 
+use crate::diagnostics::audit::recoveries::{
+    RecoveryKind, UNRECORDED_RECOVERIES_FILE, note_recovery,
+};
 use crate::enrolment::{RecoveredIdentity, write_keyrings};
 use crate::start::identity;
 use crate::{ServerError, clock};
@@ -82,6 +85,23 @@ pub(crate) fn reject_unfinished_recovery(data_dir: &Path) -> Result<(), ServerEr
         "`lictor operator recover` did not finish; empty {}, and run it again",
         data_dir.display()
     )))
+}
+
+/// Awaits `start_raft`. If that has applied `raft/peers.json`, notes the recovery for the audit log.
+/// The file comes from `operator recover`, or from the operator's editor.
+pub(crate) async fn start_and_note_recovery<T>(
+    data_dir: Option<&Path>,
+    start_raft: impl Future<Output = T>,
+) -> T {
+    let has_peers_file = |dir: &&Path| dir.join("raft/peers.json").exists();
+    let recovering = data_dir.filter(has_peers_file);
+    let started = start_raft.await;
+    if let Some(dir) = recovering.filter(|dir| !has_peers_file(dir))
+        && let Err(error) = note_recovery(dir, RecoveryKind::PeersFile)
+    {
+        tracing::warn!(%error, "cannot add a recovery to the audit log");
+    }
+    started
 }
 
 /// Returns the ID of the cluster whose backup this data directory was created from.
@@ -148,6 +168,7 @@ fn install_files(
         }
     }
     identity.map(|identity| identity.save(data_dir)).transpose()?;
+    note_recovery(data_dir, RecoveryKind::Snapshot)?;
     // root usually runs this command, and the agent runs as the directory's owner.
     if nix::unistd::geteuid().is_root() {
         let directory = fs::metadata(data_dir)?;
@@ -174,11 +195,12 @@ fn change_owner_recursively(path: &Path, user: u32, group: u32) -> io::Result<()
 const RAFT_ENTRIES: [&str; 4] = ["raft", "state", "watermark", "cluster"];
 
 /// The other files and directories that a recovery may create.
-const OTHER_ENTRIES: [&str; 8] = [
+const OTHER_ENTRIES: [&str; 9] = [
     "LOCK",
     "format",
     "lineage",
     RECOVERED_FILE,
+    UNRECORDED_RECOVERIES_FILE,
     "serf",
     "node-id",
     "management.token",

@@ -192,6 +192,11 @@ impl Auditor {
         });
     }
 
+    /// Records a change of the cluster that was made before this auditor existed.
+    pub fn record_earlier_change(&self, record: AuditRecord) {
+        self.enqueue(AuditCategory::Cluster, record);
+    }
+
     pub async fn wait_for_records(&self) {
         self.queued.notified().await;
     }

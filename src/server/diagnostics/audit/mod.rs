@@ -6,10 +6,12 @@
 //! Nothing is synced, so that Raft's syncs never wait for these files.
 
 mod index;
+pub(crate) mod recoveries;
 mod repeats;
 mod segments;
 mod store;
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +37,8 @@ pub(crate) struct AuditLog {
     pub(crate) auditor: Arc<Auditor>,
     store: Arc<Mutex<AuditStore>>,
     proposer: Arc<dyn Proposer>,
+    /// The file to delete once the records of the recoveries in it have been saved.
+    recoveries_file: Mutex<Option<PathBuf>>,
 }
 
 /// The records that a token may read, and whether others were hidden from it.
@@ -61,7 +65,14 @@ impl AuditLog {
             started: clock::now(),
         });
         let auditor = Auditor::new(node.clone(), reader.clone(), Arc::clone(tokens), clock::now);
-        Some(Self { auditor: Arc::new(auditor), store: Arc::new(Mutex::new(store)), proposer })
+        let recoveries_file =
+            config.data_dir.as_ref().and_then(|dir| record_recoveries(&auditor, dir, node));
+        Some(Self {
+            auditor: Arc::new(auditor),
+            store: Arc::new(Mutex::new(store)),
+            proposer,
+            recoveries_file: Mutex::new(recoveries_file),
+        })
     }
 
     pub(crate) async fn save_continuously(&self, problems: &ProblemList) {
@@ -101,7 +112,15 @@ impl AuditLog {
             }
             store.save(can_write)
         });
-        let problem = result.await.and_then(Result::err).map(|error| {
+        let result = result.await;
+        if can_write
+            && matches!(result, Some(Ok(())))
+            && let Some(path) = self.recoveries_file.lock().await.take()
+        {
+            // After a failure, the next start repeats the records.
+            let _ = fs_err::remove_file(path);
+        }
+        let problem = result.and_then(Result::err).map(|error| {
             let cause = format!("the audit log is kept only in memory: {error}");
             let next_step = "repair the directory `audit` in the data directory";
             AgentProblem::warning("audit", &cause, next_step)
@@ -190,6 +209,25 @@ impl ClusterDiagnostics {
         };
         let failed = || RpcError::Refused("the audit log cannot be read".to_owned());
         log.read(query, acl).await.ok_or_else(failed)
+    }
+}
+
+/// Queues the records of the recoveries that are noted in `data_dir`. Returns the path of the note,
+/// if there is one.
+fn record_recoveries(auditor: &Auditor, data_dir: &Path, node: &NodeName) -> Option<PathBuf> {
+    let path = data_dir.join(recoveries::UNRECORDED_RECOVERIES_FILE);
+    match recoveries::load_records(data_dir, node) {
+        Ok(records) if records.is_empty() => None,
+        Ok(records) => {
+            for record in records {
+                auditor.record_earlier_change(record);
+            }
+            Some(path)
+        }
+        Err(error) => {
+            tracing::warn!(%error, file = %path.display(), "cannot add a recovery to the audit log");
+            None
+        }
     }
 }
 
