@@ -107,7 +107,7 @@ enum TopCommand {
     Agent(agent::Flags),
     /// Shows who changed what, from the servers' audit logs
     #[command(
-        after_help = "lictor audit -since 8h -key app/\nlictor audit -since 720h -accessor-id 4f1c9a2e\nTimes are UTC."
+        after_help = "lictor audit -since 8h -key app/\nlictor audit -since 30d -accessor-id 4f1c9a2e\nTimes are UTC."
     )]
     Audit(security::audit::Flags),
     /// Lists datacenters, nodes and services

@@ -2,8 +2,7 @@
 
 use axum::response::Response;
 use lictor_base::model::principal::Principal;
-use lictor_base::model::report::audit::{AuditQuery, AuditTime};
-use lictor_base::model::time::{Now, parse_duration};
+use lictor_base::model::report::audit::AuditQuery;
 use lictor_state::acl::stored::{ANONYMOUS_ACCESSOR, ANONYMOUS_SECRET};
 
 use crate::Api;
@@ -38,25 +37,18 @@ async fn list_records(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 }
 
 fn parse_query(api: &Api, call: &ApiCall) -> Result<AuditQuery, ApiError> {
-    let (param, now) = (|name| call.params.non_empty_value(name), api.services.backend.now());
+    let param = |name| call.params.non_empty_value(name);
+    let now = api.services.backend.now();
     let kinds = call.params.all_values("kind").flat_map(|it| it.split(',')).map(|kind| {
         kind.parse().map_err(|hint| ApiError::Invalid(format!("Invalid kind: {hint}")))
     });
     Ok(AuditQuery {
-        from: parse_time("since", param("since").unwrap_or("24h"), now)?,
-        until: param("until").map(|it| parse_time("until", it, now)).transpose()?,
+        from: call.params.parse_since()?.to_time(now),
+        until: call.params.parse_time("until")?.map(|it| it.to_time(now)),
         accessor: param("accessor").map(|it| parse_accessor(it.trim())).transpose()?,
         key_prefix: call.params.first_value("key").map(str::to_owned),
         service: param("service").map(parse_service_name).transpose()?,
         kinds: kinds.collect::<Result<_, _>>()?,
-    })
-}
-
-fn parse_time(name: &str, text: &str, now: Now) -> Result<Now, ApiError> {
-    let time = AuditTime::try_from(text.trim().to_owned()).map(|it| it.0);
-    time.or_else(|_| parse_duration(text).map(|ago| now.before(ago))).map_err(|_| {
-        let examples = "a duration such as `8h`, or a time such as `2026-11-23T16:00:00Z`";
-        ApiError::Invalid(format!("Invalid {name}: use {examples}"))
     })
 }
 

@@ -1,13 +1,10 @@
 //! Handles `/v1/catalog/history`, which reports when the instances of services were in DNS. Consul
 //! has no such endpoint.
 
-use std::time::Duration;
-
 use axum::response::Response;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::history::Attribution;
 use lictor_base::model::report::timeline::{ServiceEvent, TimelineQuery, TimelineReport};
-use lictor_base::model::time::parse_duration;
 use lictor_state::acl::NamedResource;
 use serde_json::json;
 
@@ -25,12 +22,6 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/catalog/history/dismiss", put(dismiss))
 }
 
-/// Parses `?since`, which is 24 hours by default.
-pub(super) fn parse_period(call: &ApiCall) -> Result<Duration, ApiError> {
-    let period = parse_duration(call.params.non_empty_value("since").unwrap_or("24h"));
-    period.map_err(|error| ApiError::Invalid(format!("Invalid since: {error}")))
-}
-
 async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
     let (service, backend) = (parse_service(&call)?, &api.services.backend);
@@ -38,7 +29,7 @@ async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         call.acl.can_read_service(name).or_deny("service:read", name.as_str())?;
     }
     let now = backend.now();
-    let from = now.before(parse_period(&call)?);
+    let from = call.params.parse_since()?.to_time(now).min(now);
     // Admit the request before it causes work on every server.
     api.read_pool.run_alone(call.read_caller(), || ()).await?;
     let (mut extracts, unanswered) =

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::Args;
 use lictor_base::model::report::audit::{AuditRecord, AuditReport, AuditResult, AuditTime};
 use lictor_base::model::report::history::ChangeSource;
-use lictor_base::model::time::Now;
+use lictor_base::model::time::{Now, PastTime};
 use lictor_base::util::terminal::escape_for_terminal;
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
@@ -17,12 +17,12 @@ use crate::output::table::{OutputFormat, render_rows};
 /// Flags of `lictor audit`.
 #[derive(Args)]
 pub(crate) struct Flags {
-    /// Start of the period: a duration before now, or an RFC 3339 time
+    /// Start of the period: a duration before now, such as `8h` or `7d`, a date, or an RFC 3339 time
     #[arg(long, value_name = "TIME", default_value = "24h")]
-    since: String,
+    since: PastTime,
     /// End of the period; now by default
     #[arg(long, value_name = "TIME")]
-    until: Option<String>,
+    until: Option<PastTime>,
     /// Shows changes by or to this token: its accessor ID, a prefix, or `anonymous`
     #[arg(long, alias = "accessor", value_name = "ID")]
     accessor_id: Option<String>,
@@ -72,7 +72,9 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 }
 
 fn fetch_all_pages(client: &AgentClient, flags: &Flags) -> Result<AuditReport, CliError> {
-    let (mut pages, mut until) = (Vec::new(), flags.until.clone());
+    let mut pages = Vec::new();
+    let since = flags.since.to_string();
+    let mut until = flags.until.map(|it| it.to_string());
     // Like the other commands, ignore a slash before the key.
     let key = flags.key.as_ref().map(|it| it.strip_prefix('/').unwrap_or(it).to_owned());
     loop {
@@ -81,7 +83,7 @@ fn fetch_all_pages(client: &AgentClient, flags: &Flags) -> Result<AuditReport, C
         let filters = filters.filter_map(|(name, value)| Some((name, value.as_ref()?)));
         let params = filters.chain(flags.kind.iter().map(|it| ("kind", it)));
         let mut request = ApiRequest::get("Error reading the audit log", "/v1/audit");
-        for (name, value) in params.chain([("since", &flags.since)]) {
+        for (name, value) in params.chain([("since", &since)]) {
             request = request.with_param(name, Some(value.clone()));
         }
         let mut page: AuditReport = client.fetch_json(&request).map_err(explain_older_version)?;

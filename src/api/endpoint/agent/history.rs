@@ -8,7 +8,7 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::report::history::{HistoryEntry, summarize_history};
 use serde_json::{Value, json};
 
-use crate::endpoint::timeline::{list_visible, parse_period, redact_source};
+use crate::endpoint::timeline::{list_visible, redact_source};
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::{Api, response};
@@ -17,9 +17,10 @@ use crate::{Api, response};
 /// hours by default), and a summary of them.
 pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
-    let period = parse_period(&call)?;
+    let since = call.params.parse_since()?;
     let backend = &api.services.backend;
     let ((history, unreachable), now) = (backend.collect_change_history().await, backend.now());
+    let period = since.to_period(now);
     let mut entries = Vec::from(history.entries);
     entries.retain(|entry| {
         // Omit changes of the `serfHealth` check, because the history already has the same events

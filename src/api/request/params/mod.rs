@@ -1,8 +1,10 @@
 //! Decodes a query string into names and values, like Go's `url.Values`.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use lictor_base::model::name::ServiceName;
+use lictor_base::model::time::PastTime;
 use percent_encoding::percent_decode_str;
 
 use crate::error::ApiError;
@@ -83,6 +85,16 @@ impl QueryParams {
             format!("{}={}", query_escape(name), query_escape(value))
         };
         pairs.into_iter().map(format_pair).collect::<Vec<_>>().join("&")
+    }
+
+    /// Parses `?since`, which is 24 hours ago by default.
+    pub(crate) fn parse_since(&self) -> Result<PastTime, ApiError> {
+        Ok(self.parse_time("since")?.unwrap_or(PastTime::Ago(Duration::from_secs(24 * 3_600))))
+    }
+
+    pub(crate) fn parse_time(&self, name: &str) -> Result<Option<PastTime>, ApiError> {
+        let time = self.non_empty_value(name).map(str::parse).transpose();
+        time.map_err(|error| ApiError::Invalid(format!("Invalid {name}: {error}")))
     }
 }
 

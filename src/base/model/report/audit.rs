@@ -9,8 +9,6 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::model::limits::AUDIT_TARGET_BYTES_MAX;
 use crate::model::name::{NodeName, ServiceName};
@@ -361,8 +359,7 @@ impl AuditResult {
 
 impl From<AuditTime> for String {
     fn from(AuditTime(now): AuditTime) -> Self {
-        let (date, time) = now.format_date_and_time();
-        format!("{date}T{time}.{:03}Z", now.0 % 1_000)
+        now.to_rfc3339_with_millis()
     }
 }
 
@@ -370,8 +367,7 @@ impl TryFrom<String> for AuditTime {
     type Error = time::error::Parse;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
-        let ms = OffsetDateTime::parse(&text, &Rfc3339)?.unix_timestamp_nanos() / 1_000_000;
-        Ok(Self(Now(u64::try_from(ms).unwrap_or(0))))
+        Now::from_rfc3339(&text).map(Self)
     }
 }
 

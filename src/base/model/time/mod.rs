@@ -1,10 +1,14 @@
 //! Defines timestamps that are passed as arguments, and parses and formats Go-style durations.
 
+mod past;
+
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use time::UtcDateTime;
+
+pub use self::past::{InvalidPastTime, PastTime};
 
 /// A timestamp in milliseconds since the Unix epoch. Only the I/O layers read the clock; all other
 /// code receives the time as an argument.

@@ -34,3 +34,26 @@ fn invalid_durations_suggest_a_fix() {
     );
     check("9999999999999h", "the duration is too long");
 }
+
+#[test]
+fn past_times_accept_days_and_timestamps() {
+    for (text, expected) in [
+        ("8h", Some("8h0m0s")),
+        ("7d", Some("168h0m0s")),
+        ("1.5d", Some("36h0m0s")),
+        ("2d12h", Some("60h0m0s")),
+        ("2026-11-23", Some("2026-11-23T00:00:00.000Z")),
+        ("2026-11-23 16:12", Some("2026-11-23T16:12:00.000Z")),
+        ("2026-11-23 16:12:50", Some("2026-11-23T16:12:50.000Z")),
+        ("2026-11-23T16:12:50.25+01:00", Some("2026-11-23T15:12:50.250Z")),
+        ("", None),
+        ("7", None),
+        ("d", None),
+        ("1h2d", None),
+        ("-1d", None),
+        ("2026-13-01", None),
+    ] {
+        let parsed = text.parse::<PastTime>().ok().map(|time| time.to_string());
+        assert_eq!(parsed.as_deref(), expected, "{text}");
+    }
+}

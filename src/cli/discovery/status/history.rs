@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use lictor_base::model::report::history::{HistoryKind, HistoryLine};
-use lictor_base::model::time::{DurationError, parse_duration};
 
 use crate::api::agent::AgentHistory;
 use crate::client::AgentClient;
@@ -28,13 +27,6 @@ pub(super) fn run(
     timeline::note_unanswered_servers(&history.unanswered, output);
     timeline::print_outages(client, span, flags, output)?;
     output.render_and_print_escaped(&history, |history| render_history(history, flags.all))
-}
-
-/// Parses a duration that may start with a number of days, such as `1d` or `2d12h`.
-pub(super) fn parse_period(text: &str) -> Result<Duration, DurationError> {
-    let Some((days, rest)) = text.split_once('d') else { return parse_duration(text) };
-    let Ok(days) = days.parse::<u16>() else { return parse_duration(text) };
-    parse_duration(&format!("{}h{rest}", u32::from(days) * 24))
 }
 
 /// Lists failures, other changes, then agent starts, each in chronological order. Without `all`,

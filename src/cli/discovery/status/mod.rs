@@ -4,12 +4,13 @@
 //! A server computes the summary. Only `-all`, `-format json`, and a server that cannot compute it
 //! make the command download the catalog. All reads are stale, so that they work without a leader.
 
-use std::time::Duration;
+use std::time::UNIX_EPOCH;
 
 use clap::Args;
 use lictor_base::model::failover::{FailoverReport, FailoverRole};
 use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, ProblemKind};
+use lictor_base::model::time::{Now, PastTime};
 
 use crate::api::agent::AgentSelf;
 use crate::arguments::too_many_args_error;
@@ -50,9 +51,10 @@ pub(crate) struct Flags {
     /// Shows every service and every failing instance, without truncation
     #[arg(long)]
     all: bool,
-    /// Shows the changes within this period, such as `8h` or `1d`, instead of the current state
-    #[arg(long, value_name = "DURATION", value_parser = history::parse_period)]
-    since: Option<Duration>,
+    /// Shows the changes since this time instead of the current state: a duration before now, such
+    /// as `8h` or `7d`, a date, or an RFC 3339 time
+    #[arg(long, value_name = "TIME")]
+    since: Option<PastTime>,
     /// Prints a summary line first, and exits with 0, 1 or 2 like a Nagios plugin
     #[arg(long)]
     check: bool,
@@ -77,10 +79,12 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if let Some(name) = &flags.dismiss {
         return timeline::dismiss(&open_client(flags, output)?, name, output);
     }
-    if let Some(span) = flags.since {
+    if let Some(since) = flags.since {
         if flags.check {
             return Err(CliError::message("-since cannot be combined with -check"));
         }
+        let now = Now::default().after(UNIX_EPOCH.elapsed().unwrap_or_default());
+        let span = since.to_period(now);
         let client = open_client(flags, output)?;
         return match flags.operands.first() {
             Some(name) => timeline::print_service_history(&client, name, span, flags, output),

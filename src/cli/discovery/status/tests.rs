@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 
 use crate::api::agent::AgentSelf;
 use crate::discovery::status::fetch::select_overdue_renewals;
-use crate::discovery::status::history::parse_period;
 use crate::discovery::status::problems::CheckResult;
 use crate::discovery::status::render::render_report;
 use crate::discovery::status::report::{StatusData, StatusReport};
@@ -63,12 +62,6 @@ fn outage_precedes_failed_node_and_its_services_are_folded() {
         node n2           failed  gone
                                   affects 1 service: api"]]
     .assert_eq(text.split("\n\n").next().unwrap());
-}
-
-#[test]
-fn periods_accept_days() {
-    let hours = |text| parse_period(text).ok().map(|period| period.as_secs() / 3_600);
-    assert_eq!(["1d", "2d12h", "8h", "d"].map(hours), [Some(24), Some(60), Some(8), None]);
 }
 
 #[test]
