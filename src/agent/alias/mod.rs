@@ -21,6 +21,7 @@ use lictor_base::model::definition::Probe;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::ALIASED_NODES_MAX;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
+use lictor_base::util::redact::redact_urls;
 use lictor_state::acl::{Authorizer, TokenError};
 use lictor_state::catalog::View;
 use lictor_state::catalog::diff::diff_maps;
@@ -417,7 +418,8 @@ fn combine_into_worst_status(targets: &[MirroredCheck<'_>]) -> AliasState {
         HealthStatus::Passing => "All checks passing.".to_owned(),
         HealthStatus::Warning | HealthStatus::Critical if is_hidden => HIDDEN_OUTPUT.to_owned(),
         HealthStatus::Warning | HealthStatus::Critical => {
-            format!("Aliased check {name:?} failing: {output}")
+            // The alias's owner may lack the write access that the target's credentials need.
+            format!("Aliased check {name:?} failing: {}", redact_urls(output))
         }
     };
     let critical = targets.iter().filter(|check| check.status == HealthStatus::Critical);

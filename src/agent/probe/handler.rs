@@ -9,6 +9,7 @@ use lictor_base::model::definition::ProbeTls;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::LOG_FIELD_CHARS_MAX;
 use lictor_base::model::time::GoDuration;
+use lictor_base::util::redact::redact_url;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
@@ -61,7 +62,7 @@ impl WatchHandlerRunner {
                 };
                 let result = http::run(&request, &self.0).await;
                 // Remove the URL from the output, because a webhook URL often contains a secret.
-                let output = result.output.replace(&format!(" {url}"), "");
+                let output = result.output.replace(&format!(" {}", redact_url(url)), "");
                 if result.status == HealthStatus::Passing { Ok(output) } else { Err(output) }
             }
         }

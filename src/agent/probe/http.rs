@@ -23,6 +23,7 @@ use lictor_base::model::limits::{
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::process::in_current_sim_process;
 use lictor_base::util::error_chain::root_cause_message;
+use lictor_base::util::redact::redact_url;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -63,7 +64,7 @@ pub(super) enum RedirectPolicy {
 /// fails.
 pub(super) async fn run(request: &HttpProbe<'_>, connector: &ProbeConnector) -> ProbeResult {
     let method = if request.method.is_empty() { "GET" } else { request.method };
-    let url = request.url;
+    let url = redact_url(request.url);
     let deadline = Instant::now() + request.timeout;
     match timeout_at(deadline, fetch_following_redirects(request, method, connector)).await {
         Ok(Ok((response, mut connection))) => {

@@ -43,7 +43,9 @@ async fn list_node_checks(api: Api, call: SharedCall) -> Result<Response, ApiErr
         let entry = target.find_node(view, &call);
         let checks = entry.into_iter().flat_map(|entry| entry.checks.values());
         let checks = checks.filter(|check| call.can_see_check(check));
-        call.serialize_body(&filter.retain_matching(checks.map(|check| CheckJson::new(check)))?)
+        call.serialize_body(
+            &filter.retain_matching(checks.map(|check| CheckJson::new(check, &call.acl)))?,
+        )
     })
     .await
 }
@@ -66,7 +68,9 @@ async fn list_service_checks(api: Api, call: SharedCall) -> Result<Response, Api
         let checks = checks.filter(|check| call.can_see_check(check));
         let checks = near::sort_by_rtt(&api, &call, checks, |check| &check.node);
         call.serialize_body(
-            &filter.retain_matching(checks.into_iter().map(|check| CheckJson::new(check)))?,
+            &filter.retain_matching(
+                checks.into_iter().map(|check| CheckJson::new(check, &call.acl)),
+            )?,
         )
     })
     .await
@@ -92,7 +96,8 @@ async fn list_service_health(api: Api, call: SharedCall) -> Result<Response, Api
         let selected = near::sort_by_rtt(&api, &call, selected, |instance| &instance.node.name);
         let mut buffer = Vec::new();
         let translated = translate::translate_instance_addresses(&call, selected, &mut buffer);
-        let items = translated.iter().map(|instance| InstanceJson::new(instance, datacenter));
+        let items =
+            translated.iter().map(|instance| InstanceJson::new(instance, datacenter, &call.acl));
         call.serialize_body(&filter.retain_matching(items)?)
     };
     let read = ListRead::new(&api, &call, &read_topics, &render);
@@ -140,7 +145,8 @@ async fn list_checks_in_state(api: Api, call: SharedCall) -> Result<Response, Ap
         let selected = checks.filter(|check| is_selected(check));
         let items = near::sort_by_rtt(&api, &call, selected, |check| &check.node);
         call.serialize_body(
-            &filter.retain_matching(items.into_iter().map(|check| CheckJson::new(check)))?,
+            &filter
+                .retain_matching(items.into_iter().map(|check| CheckJson::new(check, &call.acl)))?,
         )
     };
     ListRead::new(&api, &call, &read_topics, &render).with_source(&source).respond(options).await

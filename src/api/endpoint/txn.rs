@@ -178,7 +178,8 @@ fn build_txn_response(
     let (status, results, errors) = match result {
         Ok(found) => {
             let visible = found.iter().filter(|found| is_result_visible(call, found));
-            let visible = visible.map(|found| TxnResultJson::new(found, datacenter)).collect();
+            let visible =
+                visible.map(|found| TxnResultJson::new(found, datacenter, &call.acl)).collect();
             (StatusCode::OK, Some(visible), None)
         }
         Err(failures) => (StatusCode::CONFLICT, None, Some(failures)),

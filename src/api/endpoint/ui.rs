@@ -203,7 +203,7 @@ async fn list_service_summaries(api: Api, call: SharedCall) -> Result<Response, 
                 entry.instances.values().filter(|instance| call.can_see_instance(instance));
             let mut matching = Vec::with_capacity(entry.instances.len());
             for instance in visible {
-                if filter.matches(&InstanceJson::new(instance, datacenter))? {
+                if filter.matches(&InstanceJson::new(instance, datacenter, &call.acl))? {
                     matching.push(&**instance);
                 }
             }
@@ -287,5 +287,5 @@ fn build_node_dump<'a>(
     let checks = entry.checks.values().filter(|check| {
         check.service.as_ref().is_none_or(|it| is_selected(&it.name)) && call.can_see_check(check)
     });
-    NodeDumpJson::new(&entry.node, services.map(|s| &**s), checks.map(|c| &**c))
+    NodeDumpJson::new(&entry.node, services.map(|s| &**s), checks.map(|c| &**c), &call.acl)
 }

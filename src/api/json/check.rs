@@ -1,4 +1,7 @@
 //! Serializes health checks, both from the catalog and from the local agent.
+//!
+//! Every response and every filter expression gets its checks from here, so this is where the
+//! credentials of a check are hidden from a caller without write access.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -6,9 +9,12 @@ use std::time::Duration;
 
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::{Check, ExternalCheckDefinition, is_maintenance_id};
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
-use serde::Serialize;
+use lictor_base::util::redact::redact_urls;
+use lictor_state::acl::{AccessLevel, Authorizer, NamedResource};
+use serde::{Serialize, Serializer};
 
 use crate::json::service::TagsJson;
 use crate::json::{non_empty_list, non_empty_map};
@@ -25,7 +31,7 @@ pub(crate) struct CheckJson<'a> {
     status: &'a str,
     notes: &'a str,
     /// Output of the most recent run.
-    output: &'a str,
+    output: Cow<'a, str>,
     /// The ID of the checked service; empty for a node check.
     #[serde(rename = "ServiceID")]
     service_id: &'a str,
@@ -41,7 +47,7 @@ pub(crate) struct CheckJson<'a> {
     exposed_port: Option<u16>,
     /// How to run the check (URL, interval, etc.), if that was given in a catalog registration.
     /// Empty for checks that an agent runs.
-    definition: CheckDefinitionJson<'a>,
+    definition: VisibleDefinition<'a>,
     create_index: Revision,
     modify_index: Revision,
     #[serde(skip_serializing_if = "CheckCause::is_plain")]
@@ -49,15 +55,18 @@ pub(crate) struct CheckJson<'a> {
 }
 
 impl<'a> CheckJson<'a> {
-    pub(crate) fn new(check: &'a Check) -> Self {
-        let (service, settings) = (check.service.as_ref(), check.settings.as_deref());
+    /// Converts a check in the catalog for a caller with the permissions `acl`.
+    pub(crate) fn new(check: &'a Check, acl: &Authorizer) -> Self {
+        let service = check.service.as_ref();
+        let settings = check.settings.as_deref();
+        let shows_secrets = can_read_secrets(acl, &check.node, service.map(|it| &it.name));
         Self {
             node: check.node.as_str(),
             check_id: check.id.as_str(),
             name: &check.name,
             status: check.status_str(),
             notes: &check.notes,
-            output: &check.output,
+            output: select_output(&check.output, shows_secrets),
             service_id: service.map_or("", |service| service.id.as_str()),
             service_name: service.map_or("", |service| service.name.as_str()),
             service_tags: TagsJson(service.map_or(&[], |service| &service.tags)),
@@ -65,7 +74,10 @@ impl<'a> CheckJson<'a> {
             interval: Cow::Borrowed(settings.map_or("", |settings| &*settings.interval)),
             timeout: Cow::Borrowed(settings.map_or("", |settings| &*settings.timeout)),
             exposed_port: settings.map(|settings| settings.exposed_port).filter(|port| *port != 0),
-            definition: CheckDefinitionJson::new(check.definition.as_deref()),
+            definition: VisibleDefinition {
+                definition: check.definition.as_deref(),
+                shows_secrets,
+            },
             create_index: check.create_revision,
             modify_index: check.modify_revision,
             cause: check.cause(),
@@ -74,19 +86,25 @@ impl<'a> CheckJson<'a> {
 
     /// Converts a check that is registered with the local agent, whose node is `node`.
     /// `CreateIndex` and `ModifyIndex` are 0, because only the catalog assigns them.
-    pub(crate) fn from_local(check: &'a LocalCheck, local: &'a LocalView, node: &'a str) -> Self {
+    pub(crate) fn from_local(
+        check: &'a LocalCheck,
+        local: &'a LocalView,
+        node: &'a NodeName,
+        acl: &Authorizer,
+    ) -> Self {
         let definition = &*check.definition;
         let id = definition.id.as_str();
         let service = definition.service_id.as_ref().and_then(|id| local.services.get(id));
         let service = service.map(|service| &*service.definition);
         let settings = definition.probe.check_settings().unwrap_or_default();
+        let shows_secrets = can_read_secrets(acl, node, service.map(|it| &it.name));
         Self {
-            node,
+            node: node.as_str(),
             check_id: id,
             name: &definition.name,
             status: check.status.as_str(),
             notes: &definition.notes,
-            output: &check.output,
+            output: select_output(&check.output, shows_secrets),
             service_id: definition.service_id.as_ref().map_or("", |id| id.as_str()),
             service_name: service.map_or("", |service| service.name.as_str()),
             service_tags: TagsJson(service.map_or(&[], |service| &service.tags)),
@@ -95,10 +113,39 @@ impl<'a> CheckJson<'a> {
             interval: Cow::Owned(String::from(&*settings.interval)),
             timeout: Cow::Owned(String::from(&*settings.timeout)),
             exposed_port: None,
-            definition: CheckDefinitionJson::default(),
+            definition: VisibleDefinition { definition: None, shows_secrets },
             create_index: Revision(0),
             modify_index: Revision(0),
         }
+    }
+}
+
+/// Returns whether the caller may write to the check's service or node. A reader does not need
+/// that permission, so it must not be reported as a missing rule.
+fn can_read_secrets(acl: &Authorizer, node: &NodeName, service: Option<&ServiceName>) -> bool {
+    let can_write = |kind, name| acl.allows_named_resource(kind, name, AccessLevel::Write);
+    acl.allows_all()
+        || service.is_some_and(|it| can_write(NamedResource::Service, it.folded()))
+        || can_write(NamedResource::Node, node.folded())
+}
+
+/// lictor's own probes hide their credentials, but an output may also come from an external monitor,
+/// a snapshot or a TTL update.
+fn select_output(output: &str, shows_secrets: bool) -> Cow<'_, str> {
+    if shows_secrets { Cow::Borrowed(output) } else { redact_urls(output) }
+}
+
+/// A check's definition as the caller may see it.
+struct VisibleDefinition<'a> {
+    definition: Option<&'a ExternalCheckDefinition>,
+    shows_secrets: bool,
+}
+
+impl Serialize for VisibleDefinition<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let hidden = self.definition.filter(|_| !self.shows_secrets);
+        let hidden = hidden.map(ExternalCheckDefinition::without_secrets);
+        CheckDefinitionJson::new(hidden.as_ref().or(self.definition)).serialize(serializer)
     }
 }
 

@@ -20,6 +20,7 @@ use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::{Priority, Revision, Weights, parse_port};
 use lictor_base::model::service::{Service, TaggedAddress, parse_tags};
+use lictor_base::util::redact::HIDDEN;
 use lictor_config::parse_service_mesh_config;
 use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
@@ -310,6 +311,12 @@ pub(crate) fn parse_check(
     let definition = object.get_object("Definition", "HealthCheckDefinition")?;
     let mut external =
         definition.as_ref().map(parse_check_definition).transpose()?.unwrap_or_default();
+    if external.has_hidden_secrets() {
+        return Err(ApiError::Invalid(format!(
+            "the check's definition has `{HIDDEN}` in place of a secret: read it with a token that may \
+             write to its service or node"
+        )));
+    }
     let status = match object.get_str("Status")? {
         // A check without a status starts as critical.
         "" => HealthStatus::Critical,

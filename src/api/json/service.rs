@@ -12,6 +12,7 @@ use lictor_base::model::named_port::NamedPorts;
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::{Priority, Revision, Weights};
 use lictor_base::model::service::{Service, TaggedAddress};
+use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
@@ -325,20 +326,23 @@ pub(crate) struct InstanceJson<'a> {
 }
 
 impl<'a> InstanceJson<'a> {
-    pub(crate) fn new(instance: &'a Instance, datacenter: &'a str) -> Self {
+    pub(crate) fn new(instance: &'a Instance, datacenter: &'a str, acl: &'a Authorizer) -> Self {
         Self {
             node: NodeJson::new(&instance.node, datacenter),
             service: ServiceJson::new(&instance.service),
-            checks: InstanceChecksJson(instance),
+            checks: InstanceChecksJson { instance, acl },
         }
     }
 }
 
-struct InstanceChecksJson<'a>(&'a Instance);
+struct InstanceChecksJson<'a> {
+    instance: &'a Instance,
+    acl: &'a Authorizer,
+}
 
 impl Serialize for InstanceChecksJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.0.checks().map(|check| CheckJson::new(check)))
+        serializer.collect_seq(self.instance.checks().map(|check| CheckJson::new(check, self.acl)))
     }
 }
 

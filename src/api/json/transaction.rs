@@ -5,6 +5,7 @@ use lictor_base::model::limits::TRANSACTION_OPERATIONS_MAX;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
 use lictor_base::model::number::Revision;
 use lictor_base::util::base64::decode_base64;
+use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;
 use lictor_state::catalog::command::{
     KvDelete, KvDeleteTree, KvLock, KvSet, Registration, SessionDestroy,
@@ -305,12 +306,12 @@ pub(crate) enum TxnResultJson<'a> {
 }
 
 impl<'a> TxnResultJson<'a> {
-    pub(crate) fn new(outcome: &'a TxnOutcome, datacenter: &'a str) -> Self {
+    pub(crate) fn new(outcome: &'a TxnOutcome, datacenter: &'a str, acl: &Authorizer) -> Self {
         match outcome {
             TxnOutcome::Key(pair) => Self::Key(KvPairJson::new(pair)),
             TxnOutcome::Node(node) => Self::Node(Box::new(NodeJson::new(node, datacenter))),
             TxnOutcome::Service(_, service) => Self::Service(Box::new(ServiceJson::new(service))),
-            TxnOutcome::Check(check) => Self::Check(Box::new(CheckJson::new(check))),
+            TxnOutcome::Check(check) => Self::Check(Box::new(CheckJson::new(check, acl))),
         }
     }
 }

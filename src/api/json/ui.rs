@@ -13,6 +13,7 @@ use lictor_base::model::report::caveat::NodeDnsState;
 use lictor_base::model::report::severity::{InstanceStates, ServiceHealth, ServiceState};
 use lictor_base::model::service::{CONSUL_SERVICE, Service};
 use lictor_base::model::time::Now;
+use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
 use lictor_state::catalog::state::NodeEntry;
 use serde::Serialize;
@@ -47,6 +48,7 @@ impl<'a> NodeDumpJson<'a> {
         node: &'a Node,
         services: impl Iterator<Item = &'a Service>,
         checks: impl Iterator<Item = &'a Check>,
+        acl: &Authorizer,
     ) -> Self {
         Self {
             id: &node.id,
@@ -56,7 +58,7 @@ impl<'a> NodeDumpJson<'a> {
             meta: non_empty_map(&node.meta),
             locality: node.locality.as_deref().map(LocalityJson::new),
             services: services.map(ServiceJson::new).collect(),
-            checks: checks.map(CheckJson::new).collect(),
+            checks: checks.map(|check| CheckJson::new(check, acl)).collect(),
             dns: NodeDnsState::default(),
         }
     }

@@ -17,7 +17,7 @@ use crate::model::name::{CheckId, NodeName, ServiceId, ServiceName, Tag};
 use crate::model::number::Revision;
 use crate::model::time::Now;
 use crate::util::is_default;
-use crate::util::redact::redact;
+use crate::util::redact::{HIDDEN, redact, redact_url};
 
 /// A health check of a node or of one of its services.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -303,6 +303,31 @@ pub struct ExternalCheckDefinition {
     /// 0 if unset.
     #[serde(skip_serializing_if = "is_default")]
     pub output_bytes_max: u64,
+}
+
+impl ExternalCheckDefinition {
+    /// Returns the definition with [`HIDDEN`] in place of everything that may be a credential.
+    #[must_use]
+    pub fn without_secrets(&self) -> Self {
+        let mut hidden = Self { http: redact_url(&self.http).into_owned(), ..self.clone() };
+        // The first argument is the program, but it may be a whole shell command.
+        let mut arguments = hidden.script_args.iter_mut();
+        if let Some(program) = arguments.next().filter(|it| it.contains(char::is_whitespace)) {
+            HIDDEN.clone_into(program);
+        }
+        let values = hidden.header.values_mut().flatten().chain(arguments);
+        for value in values.chain([&mut hidden.body]).filter(|it| !it.is_empty()) {
+            HIDDEN.clone_into(value);
+        }
+        hidden
+    }
+
+    /// Returns whether this is a result of [`Self::without_secrets`] that lacks a secret.
+    #[must_use]
+    pub fn has_hidden_secrets(&self) -> bool {
+        let values = self.header.values().flatten().chain(&self.script_args);
+        self.http.contains(HIDDEN) || values.chain([&self.body]).any(|it| it == HIDDEN)
+    }
 }
 
 /// The service instance that a check belongs to. The catalog updates the name and tags here

@@ -9,6 +9,7 @@ use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
+use lictor_base::util::redact::redact_urls;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::TokenGrants;
@@ -176,8 +177,18 @@ fn node_with_services_and_checks(entry: &Arc<NodeEntry>) -> NodeExcerpt {
     NodeExcerpt {
         node: Arc::clone(&entry.node),
         services: entry.services.values().cloned().collect(),
-        checks: entry.checks.values().cloned().collect(),
+        checks: entry.checks.values().map(hide_definition_secrets).collect(),
     }
+}
+
+/// Only servers run external checks, so a client agent has no use for their credentials.
+fn hide_definition_secrets(check: &Arc<Check>) -> Arc<Check> {
+    let Some(definition) = &check.definition else { return Arc::clone(check) };
+    Arc::new(Check {
+        definition: Some(Box::new(definition.without_secrets())),
+        output: redact_urls(&check.output).into_owned(),
+        ..Check::clone(check)
+    })
 }
 
 /// Strips a check's output, notes, definition and settings. They make up most of its size, and only

@@ -23,7 +23,7 @@ use lictor_agent::{AgentError, LocalCheck};
 pub(crate) async fn list_local_checks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let local = api.services.agent.local();
-    let node = api.options.node.as_str();
+    let node = &api.options.node;
     let is_visible = |check: &&Arc<LocalCheck>| {
         let service = check.definition.service_id.as_ref().and_then(|id| local.services.get(id));
         match service {
@@ -32,8 +32,9 @@ pub(crate) async fn list_local_checks(api: Api, call: ApiCall) -> Result<Respons
         }
     };
     let checks = local.checks.values().filter(is_visible);
-    let filtered =
-        filter.retain_matching(checks.map(|check| CheckJson::from_local(check, &local, node)))?;
+    let filtered = filter.retain_matching(
+        checks.map(|check| CheckJson::from_local(check, &local, node, &call.acl)),
+    )?;
     let by_id: BTreeMap<&str, &CheckJson<'_>> =
         filtered.iter().map(|check| (check.check_id, check)).collect();
     response::json_response_without_index(&call, &by_id)

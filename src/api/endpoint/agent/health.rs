@@ -6,6 +6,7 @@ use axum::response::{IntoResponse, Response};
 use lictor_base::model::check::is_maintenance_id;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{ServiceId, ServiceName};
+use lictor_state::acl::Authorizer;
 
 use crate::error::ApiError;
 use crate::json::agent::LocalHealthJson;
@@ -59,7 +60,7 @@ pub(crate) async fn get_health_by_id(api: Api, call: ApiCall) -> Result<Response
         return build_health_response(&call, StatusCode::NOT_FOUND, &reason, &missing);
     };
     deny_unless(call.acl.can_read_service(&service.definition.name))?;
-    let (aggregated, health) = evaluate_service_health(&local, service, &api.options);
+    let (aggregated, health) = evaluate_service_health(&local, service, &api.options, &call.acl);
     build_health_response(&call, aggregated.status_code(), aggregated.as_str(), &health)
 }
 
@@ -74,7 +75,8 @@ pub(crate) async fn get_health_by_name(api: Api, call: ApiCall) -> Result<Respon
     let wanted = ServiceName::new(&name).ok();
     deny_unless(wanted.as_ref().is_none_or(|name| call.acl.can_read_service(name)))?;
     let matching = local.services.values().filter(|s| Some(&s.definition.name) == wanted.as_ref());
-    let evaluated = matching.map(|service| evaluate_service_health(&local, service, &api.options));
+    let evaluated =
+        matching.map(|service| evaluate_service_health(&local, service, &api.options, &call.acl));
     let (statuses, health): (Vec<AggregatedStatus>, Vec<_>) = evaluated.unzip();
     match statuses.into_iter().max() {
         Some(aggregated) => {
@@ -93,6 +95,7 @@ fn evaluate_service_health<'a>(
     local: &'a LocalView,
     service: &'a LocalService,
     options: &'a ApiOptions,
+    acl: &Authorizer,
 ) -> (AggregatedStatus, LocalHealthJson<'a>) {
     let id = &service.definition.id;
     let applies =
@@ -110,7 +113,8 @@ fn evaluate_service_health<'a>(
             checks.iter().map(|check| check.effective_status()),
         ))
     };
-    let (node, datacenter) = (options.node.as_str(), options.datacenter.folded());
+    let node = &options.node;
+    let datacenter = options.datacenter.folded();
     let health = LocalHealthJson {
         aggregated_status: aggregated.as_str(),
         service: Some(AgentServiceJson::new(
@@ -118,7 +122,9 @@ fn evaluate_service_health<'a>(
             datacenter,
             options.locality.as_deref(),
         )),
-        checks: Some(checks.into_iter().map(|c| CheckJson::from_local(c, local, node)).collect()),
+        checks: Some(
+            checks.into_iter().map(|c| CheckJson::from_local(c, local, node, acl)).collect(),
+        ),
     };
     (aggregated, health)
 }

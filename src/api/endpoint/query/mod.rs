@@ -257,8 +257,11 @@ impl QueryExecution<'_> {
             let mut buffer = Vec::new();
             let translated = translate::translate_instance_addresses(call, instances, &mut buffer);
             let datacenter = api.options.datacenter.folded();
-            let items =
-                translated.iter().map(|instance| InstanceJson::new(instance, datacenter)).collect();
+            // The query's token does not extend to the credentials of checks.
+            let items = translated
+                .iter()
+                .map(|instance| InstanceJson::new(instance, datacenter, &call.acl))
+                .collect();
             let name = ServiceName::new(&query.service.service);
             let is_service_visible = call.record_if_hidden_by_acl(
                 name.is_err() || name.is_ok_and(|name| acl.can_read_service(&name)),

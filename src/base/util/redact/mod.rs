@@ -30,6 +30,36 @@ pub fn redact(text: &str) -> Cow<'_, str> {
     Cow::Owned(redacted + text.get(copied_to..).unwrap_or_default())
 }
 
+/// Redacts a string that is one whole URL. Unlike [`redact`], this also finds user information that
+/// contains spaces or quotes, or that follows no scheme.
+#[must_use]
+pub fn redact_url(url: &str) -> Cow<'_, str> {
+    let (scheme, rest) = url.split_at(url.find("://").map_or(0, |at| at + "://".len()));
+    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+    match authority.rfind('@').and_then(|at| rest.get(at..)) {
+        Some(rest) => Cow::Owned(redact(&format!("{scheme}{HIDDEN}{rest}")).into_owned()),
+        None => redact(url),
+    }
+}
+
+/// Redacts the URLs in `text`, and leaves everything else unchanged.
+#[must_use]
+pub fn redact_urls(text: &str) -> Cow<'_, str> {
+    if !text.contains("://") {
+        return Cow::Borrowed(text);
+    }
+    let mut redacted = String::with_capacity(text.len());
+    for word in text.split_inclusive(|it| u8::try_from(it).is_ok_and(is_word_terminator)) {
+        // In the output of an HTTP check, a colon follows the URL.
+        let url = word.trim_end().trim_end_matches(':');
+        match word.strip_prefix(url).filter(|_| url.contains("://")) {
+            Some(end) => redacted.extend([&*redact(url), end]),
+            None => redacted.push_str(word),
+        }
+    }
+    Cow::Owned(redacted)
+}
+
 /// Returns the byte ranges of the secrets in `text`. Also searches the text after percent-decoding
 /// it, up to `decodings` times, so ranges may overlap. A range never splits a UTF-8 character,
 /// since each boundary is next to an ASCII character or at the end.

@@ -1,4 +1,4 @@
-use super::{HIDDEN, redact};
+use super::{HIDDEN, redact, redact_url, redact_urls};
 use crate::model::check::redacted_first_line;
 use crate::model::limits::HEADLINE_CHARS_MAX;
 
@@ -49,4 +49,24 @@ fn credentials_are_hidden_and_other_text_is_unchanged() {
 fn a_headline_is_redacted_before_it_is_truncated() {
     let output = format!("http://app:{}@db is down", "x".repeat(HEADLINE_CHARS_MAX));
     assert_eq!(redacted_first_line(&output), "http://<hidden>@db is down");
+}
+
+#[test]
+fn a_whole_url_loses_any_user_information() {
+    for (url, expected) in [
+        ("http://app:a \"b@db/?token=x&a=1", "http://<hidden>@db/?token=<hidden>&a=1"),
+        ("http://app:a#b@db/", "http://<hidden>@db/"),
+        ("app:pw@db/ping", "<hidden>@db/ping"),
+        ("http://db:80/@me", "http://db:80/@me"),
+    ] {
+        assert_eq!(redact_url(url), expected);
+    }
+}
+
+#[test]
+fn only_the_urls_in_a_text_are_redacted() {
+    assert_eq!(
+        redact_urls("HTTP GET http://a:b@db/?key=c: 200 key=d\nGet \"https://e:f@db\": é"),
+        "HTTP GET http://<hidden>@db/?key=<hidden>: 200 key=d\nGet \"https://<hidden>@db\": é"
+    );
 }

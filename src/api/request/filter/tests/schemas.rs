@@ -17,6 +17,7 @@ use lictor_base::model::node::Node;
 use lictor_base::model::number::{Priority, Revision};
 use lictor_base::model::service::{Service, TaggedAddress};
 use lictor_base::model::time::Now;
+use lictor_state::acl::Authorizer;
 use lictor_state::catalog::Instance;
 use serde::Serialize;
 
@@ -131,13 +132,15 @@ fn sample_check(service: Option<CheckedService>) -> Check {
 
 #[test]
 fn schemas_match_the_json_types() {
+    let acl = Authorizer::allow_all();
     for is_full in [true, false] {
         let (node, service) = (Arc::new(sample_node(is_full)), Arc::new(sample_service(is_full)));
         let checks = if is_full { vec![Arc::new(sample_check(None))] } else { Vec::new() };
         check(FilterSchema::NODE, &NodeJson::new(&node, "dc1"));
         check(FilterSchema::SERVICE, &ServiceJson::new(&service));
-        check(FilterSchema::CHECK, &CheckJson::new(&sample_check(None)));
-        let dump = NodeDumpJson::new(&node, once(&*service), checks.iter().map(|check| &**check));
+        check(FilterSchema::CHECK, &CheckJson::new(&sample_check(None), &acl));
+        let dump =
+            NodeDumpJson::new(&node, once(&*service), checks.iter().map(|check| &**check), &acl);
         check(FilterSchema::NODE_DUMP, &dump);
         let definition = ServiceDefinition {
             tags: service.tags.clone(),
@@ -152,7 +155,7 @@ fn schemas_match_the_json_types() {
         let node_checks = Arc::new(checks);
         let instance = Instance { node, service, node_checks, service_checks: Vec::new() };
         check(FilterSchema::CATALOG_SERVICE, &CatalogServiceJson::new(&instance, "dc1"));
-        check(FilterSchema::INSTANCE, &InstanceJson::new(&instance, "dc1"));
+        check(FilterSchema::INSTANCE, &InstanceJson::new(&instance, "dc1", &acl));
     }
     let member = Member {
         name: NodeName::new("n1").unwrap(),
