@@ -9,7 +9,7 @@ use lictor_base::model::name::Tag;
 use lictor_base::model::node::Node;
 use lictor_base::model::report::audit::AuditKind;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Catalog, View};
+use lictor_state::catalog::{Catalog, Instance, View};
 
 use crate::Api;
 use crate::error::ApiError;
@@ -90,8 +90,8 @@ async fn list_nodes(api: Api, call: SharedCall) -> Result<Response, ApiError> {
         scope: TopicScope::partial_if(selection.can_exclude_nodes() || filter.can_exclude_items()),
     };
     respond_json(&api, &call, options, read_topics, |view| {
-        let selected = view.nodes().filter(|entry| selection.matches(&entry.node));
-        let selected = selected.filter(|entry| call.can_see_node(&entry.node.name));
+        let visible = view.nodes().filter(|entry| call.can_see_node(&entry.node.name));
+        let selected = visible.filter(|entry| selection.matches(&entry.node));
         let selected = near::sort_by_rtt(&api, &call, selected, |entry| &entry.node.name);
         let nodes =
             selected.iter().map(|entry| translate::translate_node_address(&call, &entry.node));
@@ -122,17 +122,23 @@ async fn list_services(api: Api, call: SharedCall) -> Result<Response, ApiError>
         },
         scope: TopicScope::Partial,
     };
+    // The response shows names and tags without `node:read`. Every other field of an instance needs
+    // that permission, even in a filter.
+    let needs_node_access =
+        selection.can_exclude_nodes() || !filter.reads_only(&["ServiceName", "ServiceTags"]);
+    let is_selected = |instance: &Instance| {
+        (!needs_node_access || call.can_see_node(&instance.node.name))
+            && selection.matches(&instance.node)
+    };
     let source = |view: &View| {
         let visible = view.services().filter(|entry| call.can_see_service(&entry.name));
         let instances = visible.flat_map(|entry| entry.instances.values());
-        fingerprint(
-            instances.filter(|it| selection.matches(&it.node)).map(|it| it.service.modify_revision),
-        )
+        fingerprint(instances.filter(|it| is_selected(it)).map(|it| it.service.modify_revision))
     };
     let render = |view: &View| {
         let mut services: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for entry in view.services().filter(|entry| call.can_see_service(&entry.name)) {
-            for instance in entry.instances.values().filter(|i| selection.matches(&i.node)) {
+            for instance in entry.instances.values().filter(|it| is_selected(it)) {
                 if filter.matches(&CatalogServiceJson::new(instance, datacenter))? {
                     let tags = services.entry(entry.name.as_str()).or_default();
                     tags.extend(instance.service.tags.iter().map(Tag::as_str));

@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use lictor_base::model::check::Check;
+use lictor_base::model::node::Node;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Catalog, View};
 
@@ -63,9 +64,11 @@ async fn list_service_checks(api: Api, call: SharedCall) -> Result<Response, Api
     respond_json(&api, &call, options, read_topics, |view| {
         let entry = target.find_service(view, &call);
         let instances = entry.into_iter().flat_map(|entry| entry.instances.values());
-        let selected = instances.filter(|instance| selection.matches(&instance.node));
-        let checks = selected.flat_map(|instance| &instance.service_checks);
-        let checks = checks.filter(|check| call.can_see_check(check));
+        let checks = instances.flat_map(|instance| {
+            let is_selected = selection.matches(&instance.node);
+            let visible = instance.service_checks.iter().filter(|check| call.can_see_check(check));
+            visible.filter(move |_| is_selected)
+        });
         let checks = near::sort_by_rtt(&api, &call, checks, |check| &check.node);
         call.serialize_body(
             &filter.retain_matching(
@@ -121,15 +124,16 @@ async fn list_checks_in_state(api: Api, call: SharedCall) -> Result<Response, Ap
             state != ANY_STATE || selection.can_exclude_nodes() || filter.can_exclude_items(),
         ),
     };
-    let is_selected = |check: &Check| {
-        (state == ANY_STATE || state == check.status_str()) && call.can_see_check(check)
+    let is_selected = |check: &Check, node: &Node| {
+        (state == ANY_STATE || state == check.status_str())
+            && call.can_see_check(check)
+            && selection.matches(node)
     };
     // A gateway reads the instances of these checks, so it must also learn that one has moved.
     let source =
         |view: &View| {
-            let nodes = view.nodes().filter(|entry| selection.matches(&entry.node));
-            let versions = nodes.flat_map(|entry| {
-                entry.checks.values().filter(|check| is_selected(check)).map(|check| {
+            let versions = view.nodes().flat_map(|entry| {
+                entry.checks.values().filter(|check| is_selected(check, &entry.node)).map(|check| {
                     let service = check.service.as_ref().and_then(|it| entry.services.get(&it.id));
                     (check.modify_revision, service.map(|it| it.modify_revision))
                 })
@@ -140,9 +144,9 @@ async fn list_checks_in_state(api: Api, call: SharedCall) -> Result<Response, Ap
             })))
         };
     let render = |view: &View| {
-        let nodes = view.nodes().filter(|entry| selection.matches(&entry.node));
-        let checks = nodes.flat_map(|entry| entry.checks.values());
-        let selected = checks.filter(|check| is_selected(check));
+        let selected = view.nodes().flat_map(|entry| {
+            entry.checks.values().filter(|check| is_selected(check, &entry.node))
+        });
         let items = near::sort_by_rtt(&api, &call, selected, |check| &check.node);
         call.serialize_body(
             &filter

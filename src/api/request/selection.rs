@@ -1,4 +1,7 @@
 //! Filters nodes and instances by the `node-meta`, `tag` and `passing` parameters.
+//!
+//! Check the caller's access before any filter. Otherwise the header that reports hidden items would
+//! reveal whether a hidden node matches.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,7 +112,7 @@ impl InstanceSelection {
         entry: Option<&'a Arc<ServiceEntry>>,
     ) -> impl Iterator<Item = &'a Arc<Instance>> {
         let instances = entry.into_iter().flat_map(|entry| entry.instances.values());
-        instances.filter(|instance| self.matches(instance) && call.can_see_instance(instance))
+        instances.filter(|instance| call.can_see_instance(instance) && self.matches(instance))
     }
 
     fn matches(&self, instance: &Instance) -> bool {

@@ -14,6 +14,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::AuditKind;
 use lictor_base::model::uuid_text::UuidError;
 use lictor_base::supervise::process::new_rng;
+use lictor_state::catalog::Instance;
 use lictor_state::catalog::command::PreparedQueryDelete;
 use lictor_state::catalog::prepared::{
     InstanceFilter, ResolvedQuery, TemplateError, validate_template,
@@ -243,10 +244,15 @@ impl QueryExecution<'_> {
             has_token.then(|| api.services.tokens.authorizer(&query_auth)).transpose()?;
         let acl = query_auth.as_ref().unwrap_or(&call.acl);
         let respond = || {
+            let is_readable =
+                |it: &Instance| acl.can_read_instance(&it.node.name, &it.service.name);
             let mut instances = view.matching_instances(self.filter);
-            instances.retain(|i| {
-                call.record_if_hidden_by_acl(acl.can_read_instance(&i.node.name, &i.service.name))
-            });
+            instances.retain(|it| is_readable(it));
+            // The header must not reveal whether the query's filters match a hidden instance.
+            let service = view.service(&self.filter.service).filter(|_| !acl.allows_all());
+            call.record_if_hidden_by_acl(
+                service.is_none_or(|service| service.instances.values().all(|it| is_readable(it))),
+            );
             shuffle_instances(&mut instances);
             if let Some(near) =
                 view.resolve_near_parameter(self.near, &build_near_context(api, call))

@@ -44,6 +44,20 @@ impl<C> FilterExpr<C> {
         }
     }
 
+    /// Returns whether `predicate` holds for every comparison.
+    pub(in crate::request::filter) fn all_comparisons(
+        &self,
+        predicate: &impl Fn(&C) -> bool,
+    ) -> bool {
+        match self {
+            Self::And(operands) | Self::Or(operands) => {
+                operands.iter().all(|operand| operand.all_comparisons(predicate))
+            }
+            Self::Not(operand) => operand.all_comparisons(predicate),
+            Self::Comparison(comparison) => predicate(comparison),
+        }
+    }
+
     /// Converts every comparison with `map`, preserving the structure.
     pub(in crate::request::filter) fn try_map_comparisons<D, E>(
         self,

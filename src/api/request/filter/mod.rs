@@ -72,6 +72,14 @@ impl Filter {
         self.expression.is_some()
     }
 
+    /// Returns whether the result depends only on these top-level fields of an item.
+    pub(crate) fn reads_only(&self, fields: &[&str]) -> bool {
+        let is_listed = |comparison: &CompiledComparison| {
+            comparison.steps.first().is_some_and(|step| fields.contains(&step.name.as_str()))
+        };
+        self.expression.as_ref().is_none_or(|it| it.all_comparisons(&is_listed))
+    }
+
     /// Returns whether the item passes the filter.
     ///
     /// # Errors
