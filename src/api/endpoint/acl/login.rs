@@ -113,7 +113,11 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
         rules.map(|rule| &**rule),
         &identity,
         datacenter,
-    )?;
+    );
+    let bindings = match bindings {
+        Ok(bindings) => bindings,
+        Err(error) => return Ok(refuse_login(&method, error, AuditResult::Failed)),
+    };
     let roles = bindings.roles.iter().filter_map(|name| view.acl_role_by_name(name));
     let roles: BTreeSet<_> = roles.map(|role| role.id.clone()).collect();
     let policies = bindings.policies.iter().filter_map(|name| find_policy_by_name(&view, name));
