@@ -104,6 +104,10 @@ fn holds_of_earlier_versions_migrate() {
     let snapshot = fs::read(format.join("state.snap")).unwrap();
     assert_eq!(http_exchange(restored.http, "PUT", "/v1/snapshot", &snapshot).0, 200);
     let [upgraded, recovered] = [upgraded, recovered].map(|dir| TestAgent::server(&dir).start());
+    for (agent, count) in [(&upgraded, 0), (&recovered, 1)] {
+        let log = agent.http_ok("GET", "/v1/audit?kind=server", "");
+        assert_eq!(log.matches("recover the cluster without a quorum").count(), count, "{log}");
+    }
     for (agent, is_unconfirmed) in [(upgraded, false), (recovered, true), (restored, true)] {
         wait_until("the need for a confirmation is known", || {
             get_json(&agent, "/v1/catalog/failover")[0]["Unconfirmed"] == is_unconfirmed

@@ -93,6 +93,10 @@ fn client_agent_follows_a_server_recovered_from_a_backup() {
     let new = TestAgent::server(new_dir.path()).args(settings).args(["-node", "n9"]).start();
     assert_eq!(new.http_ok("GET", "/v1/kv/saved?raw", ""), "1");
     assert!(!new.http_ok("GET", "/v1/catalog/nodes", "").contains("\"n1\""));
+    assert!(new.http_ok("GET", "/v1/audit", "").contains("recover the cluster from a snapshot"));
+    wait_until("the deletion of the note, so that a restart does not repeat the record", || {
+        !new_dir.path().join("unrecorded-recoveries.json").exists()
+    });
     wait_until("a warning about the absent client agent", || {
         let (is_ok, status) = run_cli(&new, &["status", "-check"]);
         !is_ok && status.contains("its agent has not joined yet")

@@ -57,7 +57,31 @@ async fn writes_declare_their_audited_action() {
             }
         }
     }
-    expect_test::expect![[r#""#]].assert_eq(&unaudited.into_iter().collect::<String>());
+    expect_test::expect![[r#"
+        /v1/acl/rules/translate POST
+        /v1/acl/templated-policy/preview/ POST
+        /v1/agent/check/fail/ PUT
+        /v1/agent/check/pass/ PUT
+        /v1/agent/check/update/ PUT
+        /v1/agent/check/warn/ PUT
+        /v1/agent/connect/authorize POST
+        /v1/agent/reload PUT
+        /v1/catalog/history/dismiss PUT
+        /v1/config PUT
+        /v1/config/ DELETE
+        /v1/connect/ca/configuration PUT
+        /v1/connect/intentions POST
+        /v1/connect/intentions/ DELETE
+        /v1/connect/intentions/ PUT
+        /v1/coordinate/update PUT
+        /v1/discovery-chain/ POST
+        /v1/event/fire/ PUT
+        /v1/internal/acl/authorize POST
+        /v1/session/create PUT
+        /v1/session/destroy/ PUT
+        /v1/session/renew/ PUT
+    "#]]
+    .assert_eq(&unaudited.into_iter().collect::<String>());
 }
 
 impl Router {

@@ -411,50 +411,50 @@ async fn prepared_query_uses_and_hides_its_token() {
         policy(),
         &lines,
         expect![[r#"
-        GET /v1/query
-          200 (filtered) db q-own <hidden>
-        GET /v1/query/q-own/explain
-          200 db q-own <hidden>
-        GET /v1/query/q-db/explain
-          403 Permission denied
-        GET /v1/query/q-web/explain
-          403 Permission denied
-        GET /v1/query/q-own/execute
-          200 db
-        GET /v1/query/q-db/execute
-          200 (filtered) 
-        GET /v1/query/q-web/execute
-          200 web
-        POST /v1/query {"Name":"q-new","Service":{"Service":"web"}}
-          403 Permission denied
-        POST /v1/query {"Name":"mine","Service":{"Service":"db"}}
-          200 
-    "#]],
+            GET /v1/query
+              200 (filtered) db q-own <hidden>
+            GET /v1/query/q-own/explain
+              200 db q-own <hidden>
+            GET /v1/query/q-db/explain
+              403 Permission denied
+            GET /v1/query/q-web/explain
+              403 Permission denied
+            GET /v1/query/q-own/execute
+              200 db
+            GET /v1/query/q-db/execute
+              200 (filtered) 
+            GET /v1/query/q-web/execute
+              200 (filtered) web
+            POST /v1/query {"Name":"q-new","Service":{"Service":"web"}}
+              403 Permission denied
+            POST /v1/query {"Name":"mine","Service":{"Service":"db"}}
+              200 
+        "#]],
     )
     .await;
     check(
         policy().with_cluster_rule(ClusterResource::Acl, AccessLevel::Write),
         &lines,
         expect![[r#"
-        GET /v1/query
-          200 db q-own q-db q- secret
-        GET /v1/query/q-own/explain
-          200 db q-own secret
-        GET /v1/query/q-db/explain
-          200 db q-db
-        GET /v1/query/q-web/explain
-          200 web q-
-        GET /v1/query/q-own/execute
-          200 db
-        GET /v1/query/q-db/execute
-          200 (filtered) 
-        GET /v1/query/q-web/execute
-          200 web
-        POST /v1/query {"Name":"q-new","Service":{"Service":"web"}}
-          403 Permission denied
-        POST /v1/query {"Name":"mine","Service":{"Service":"db"}}
-          200 
-    "#]],
+            GET /v1/query
+              200 db q-own q-db q- secret
+            GET /v1/query/q-own/explain
+              200 db q-own secret
+            GET /v1/query/q-db/explain
+              200 db q-db
+            GET /v1/query/q-web/explain
+              200 web q-
+            GET /v1/query/q-own/execute
+              200 db
+            GET /v1/query/q-db/execute
+              200 (filtered) 
+            GET /v1/query/q-web/execute
+              200 (filtered) web
+            POST /v1/query {"Name":"q-new","Service":{"Service":"web"}}
+              403 Permission denied
+            POST /v1/query {"Name":"mine","Service":{"Service":"db"}}
+              200 
+        "#]],
     )
     .await;
 }

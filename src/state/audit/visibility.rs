@@ -81,3 +81,70 @@ impl Authorizer {
 }
 
 const HIDDEN_SERVER: &str = "(hidden)";
+
+#[cfg(test)]
+mod tests {
+    use lictor_base::model::limits::AUDIT_TARGET_BYTES_MAX;
+    use lictor_base::model::name::ServiceName;
+    use serde_json::json;
+
+    use super::*;
+    use crate::acl::AccessLevel::{Deny, List, Read};
+    use crate::acl::{ClusterResource, DefaultPolicy, RuleSet};
+
+    fn build_rules() -> RuleSet {
+        RuleSet::new(DefaultPolicy::Deny)
+            .with_key_list_policy()
+            .with_cluster_rule(ClusterResource::Acl, Read)
+            .with_exact_rule(NamedResource::Node, "web1", Read)
+            .with_exact_rule(NamedResource::Service, "web", Read)
+    }
+
+    #[test]
+    fn target_needs_the_permission_that_lists_it() {
+        let long_key = format!("listed/{}", "x".repeat(AUDIT_TARGET_BYTES_MAX));
+        let rules = build_rules()
+            .with_cluster_rule(ClusterResource::Operator, Read)
+            .with_prefix_rule(NamedResource::Key, "read/", Read)
+            .with_prefix_rule(NamedResource::Key, "listed/", List)
+            .with_exact_rule(NamedResource::Key, &long_key, Deny);
+        let acl = Authorizer::from_rules(rules);
+        let check = AuditedChange::new(AuditKind::Registration, "register check", "up");
+        for (change, expected) in [
+            (AuditedChange::new(AuditKind::Key, "set key", "listed/a"), true),
+            (AuditedChange::new(AuditKind::Key, "set key", "read/a"), false),
+            (AuditedChange::new(AuditKind::Key, "set key", &long_key), false),
+            (AuditedChange::new(AuditKind::Zone, "update records of", "a.example."), false),
+            (AuditedChange::new(AuditKind::Server, AuditedChange::REMOVE_SERVER, "1"), true),
+            (AuditedChange::new(AuditKind::Server, "force-leave", "db1"), false),
+            (AuditedChange { service: ServiceName::new("web").ok(), ..check.clone() }, true),
+            (AuditedChange { has_unknown_service: true, ..check }, false),
+        ] {
+            assert_eq!(acl.can_read_audited_change(&change), expected, "{change}");
+        }
+    }
+
+    #[test]
+    fn origins_need_access_to_their_nodes() {
+        let records = [("s1", "web1"), ("s1", "db1"), ("web1", "web1")].map(|(server, agent)| {
+            json!({
+                "Time": "2026-11-23T16:00:00Z", "Server": server, "Agent": agent,
+                "Address": "192.0.2.1", "Caller": {"Name": "bot"}, "Result": "ok", "Count": 1,
+                "Change": {"Kind": "acl", "Action": "log out"},
+            })
+        });
+        let mut report = serde_json::from_value(json!({"Records": records, "Gaps": []})).unwrap();
+        Authorizer::from_rules(build_rules()).hide_audited_origins(&mut report);
+        let origins = report.records.iter().map(|it| {
+            (it.server.as_str(), it.agent.as_ref().map(NodeName::as_str), it.address.is_some())
+        });
+        assert_eq!(
+            origins.collect::<Vec<_>>(),
+            [
+                ("(hidden)", Some("web1"), true),
+                ("(hidden)", None, false),
+                ("web1", Some("web1"), false)
+            ]
+        );
+    }
+}

@@ -63,7 +63,8 @@ async fn redirects_rewrite_method_and_confine_credentials() {
             timing: timing(LONG_TIMEOUT),
         };
         let output = run_probe(probe, 4096).await.output;
-        let output = output.split_once(&format!("{url}: ")).unwrap().1;
+        let prefix = format!("HTTP {method} {}: ", url.replace("me:p%40ss", "<hidden>"));
+        let output = output.strip_prefix(&prefix).expect("the output hides the password");
         let output = output.replace(&first, "FIRST").replace(&second, "SECOND");
         transcript.push(format!("{method} /{path}\n  {}\n", output.trim_end()));
     }

@@ -14,13 +14,12 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::AuditKind;
 use lictor_base::model::uuid_text::UuidError;
 use lictor_base::supervise::process::new_rng;
-use lictor_state::catalog::Instance;
 use lictor_state::catalog::command::PreparedQueryDelete;
 use lictor_state::catalog::prepared::{
     InstanceFilter, ResolvedQuery, TemplateError, validate_template,
 };
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Command, Rejection, View};
+use lictor_state::catalog::{Command, Instance, Rejection, View};
 use tokio::time::Instant;
 use uuid::Uuid;
 

@@ -82,6 +82,76 @@ async fn each_change_appears_once_with_its_token_and_agent() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn own_writes_and_results_of_an_agent_are_not_requests() {
+    let cluster = TestCluster::start(1, Protection::Acl).await;
+    let client = cluster.agent(1);
+    let server = cluster.server();
+    let check = |id: &str, notes: &str| json!({"ID": id, "Name": id, "ServiceID": "web1", "TTL": "9h", "Notes": notes});
+    for (agent, path, body) in [
+        (&client, "agent/service/register", instance("web", 1)),
+        (&client, "agent/check/register", check("beat", "first")),
+        (&client, "agent/check/register", check("beat", "edited")),
+        (&client, "agent/check/pass/beat", json!(null)),
+        (&client, "agent/check/fail/beat", json!(null)),
+        (&client, "agent/check/deregister/beat", json!(null)),
+        (&server, "catalog/deregister", json!({"Node": "a1", "ServiceID": "web1"})),
+        (&client, "agent/leave", json!(null)),
+    ] {
+        put_until_accepted(agent, OPERATOR_TOKEN, &format!("/v1/{path}"), body).await;
+        wait(5).await;
+    }
+    expect![[r#"
+        register instance web1 of web on a1 x1, for Initial Management Token
+        register check beat of web on a1 x1, for Initial Management Token
+        update check beat of web on a1 x1, for Initial Management Token
+        deregister check beat of web on a1 x1, for Initial Management Token
+        deregister instance web1 of web on a1 x1
+        register instance web1 of web on a1 x1, by the agent
+        deregister instance web1 of web on a1 x1, for Initial Management Token
+    "#]]
+    .assert_eq(&list_changes(&server, "service=web").await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn checks_with_reserved_ids_are_recorded() {
+    let cluster = TestCluster::start(1, Protection::Acl).await;
+    let server = cluster.server();
+    let check = |id: &str, name: &str, status: &str| {
+        let check = json!({
+            "CheckID": id, "Name": name, "ServiceID": "db", "Status": status, "Type": "maintenance",
+        });
+        json!({"Node": "db1", "SkipNodeUpdate": true, "Check": check})
+    };
+    let removal = |id: &str| json!({"Node": "db1", "CheckID": id});
+    let withdrawal = "_SERVICE_MAINTENANCE:db";
+    let maintenance = "_service_maintenance:db";
+    for (path, body) in [
+        ("register", json!({"Node": "db1", "Address": "192.0.2.9", "Service": {"Service": "db"}})),
+        ("register", check(withdrawal, "x", "critical")),
+        ("deregister", removal(withdrawal)),
+        ("register", check(maintenance, "Ending Maintenance Mode", "critical")),
+        ("deregister", removal(maintenance)),
+        ("register", check(maintenance, "x", "critical")),
+        ("register", check(maintenance, "x", "passing")),
+        ("register", check(withdrawal, "x", "passing")),
+    ] {
+        put_until_accepted(&server, OPERATOR_TOKEN, &format!("/v1/catalog/{path}"), body).await;
+        wait(1).await;
+    }
+    expect![[r#"
+        register instance db on db1 x1
+        register check _SERVICE_MAINTENANCE:db of db on db1 x1
+        deregister check _SERVICE_MAINTENANCE:db of db on db1 x1
+        register check _service_maintenance:db of db on db1 x1
+        deregister check _service_maintenance:db of db on db1 x1
+        start maintenance of db on db1 x1
+        register check _service_maintenance:db of db on db1 x1
+        register check _SERVICE_MAINTENANCE:db of db on db1 x1
+    "#]]
+    .assert_eq(&list_changes(&server, "service=db").await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn missing_servers_and_periods_are_named() {
     let cluster = TestCluster::start(3, Protection::None).await;
     let causes = async |expected: &[(&str, GapCause)]| {
@@ -113,6 +183,18 @@ async fn flood_of_management_tokens_displaces_no_earlier_one() {
     let report = read(&server, "kind=acl").await;
     assert!(report.records.iter().any(|it| it.change.target == format!("{:0150}", 0)));
     assert!(report.gaps.iter().any(|it| it.cause == GapCause::Dropped));
+}
+
+/// Returns a line for each record, with the author that its agent has stated.
+async fn list_changes(agent: &AgentHandle, query: &str) -> String {
+    let lines = read(agent, query).await.records.into_iter().map(|record| {
+        let author = record.stated_author.map(|it| match it.caller {
+            Some(caller) => format!(", for {}", caller.name),
+            None => format!(", by the {}", it.source.as_str()),
+        });
+        format!("{} x{}{}\n", record.change, record.count, author.unwrap_or_default())
+    });
+    lines.collect()
 }
 
 async fn read(agent: &AgentHandle, query: &str) -> AuditReport {
