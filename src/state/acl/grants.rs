@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::stored::AclPolicy;
 use crate::acl::{
-    AccessLevel, AclRule, Authorizer, DefaultPolicy, MissingRules, RuleSet, RuleSubject,
+    AccessLevel, AclRule, Authorizer, ClusterResource, DefaultPolicy, MissingRules, RuleSet,
+    RuleSubject,
 };
 
 /// A token's permissions, with its policies, roles and identities resolved.
@@ -84,12 +85,7 @@ impl TokenGrants {
         datacenter: &Datacenter,
         subject: &RuleSubject,
     ) -> Option<(&AclRule, Option<&AclPolicy>)> {
-        let applicable =
-            self.policies.iter().filter(|policy| policy.applies_in_datacenter(datacenter));
-        let shared =
-            applicable.flat_map(|policy| policy.rules.iter().map(|rule| (rule, Some(&**policy))));
-        let rules = shared.chain(self.rules.iter().map(|rule| (rule, None)));
-        let matching = rules.filter_map(|(rule, from)| {
+        let matching = self.applicable_rules(datacenter).into_iter().filter_map(|(rule, from)| {
             let specificity = rule.subject.match_specificity(subject)?;
             // Among equally specific rules, `deny` wins, and otherwise the higher access level.
             Some(((specificity, rule.access == AccessLevel::Deny, rule.access), (rule, from)))
@@ -98,15 +94,85 @@ impl TokenGrants {
     }
 
     fn build_rule_set(&self, settings: &RuleSettings) -> RuleSet {
-        let applicable = self
-            .policies
-            .iter()
-            .filter(|policy| policy.applies_in_datacenter(&settings.datacenter));
-        let rules = applicable.flat_map(|policy| &policy.rules).chain(&self.rules);
+        let rules = self.applicable_rules(&settings.datacenter).into_iter().map(|(rule, _)| rule);
         let rules = rules.fold(settings.empty_rule_set(), RuleSet::with_rule);
         match &settings.missing_rules {
             Some(missing) => rules.with_missing_rule_log(missing, self.accessor.clone()),
             None => rules,
         }
+    }
+
+    /// Returns the rules that apply in `datacenter`, each with the policy that it comes from.
+    fn applicable_rules(&self, datacenter: &Datacenter) -> Vec<(&AclRule, Option<&AclPolicy>)> {
+        let mut rules = Vec::new();
+        let mut read_only = None;
+        for policy in self.policies.iter().filter(|it| it.applies_in_datacenter(datacenter)) {
+            rules.extend(policy.effective_rules().map(|rule| (rule, Some(&**policy))));
+            if policy.is_global_read_only() {
+                read_only = Some(&**policy);
+            }
+        }
+        rules.extend(self.rules.iter().map(|rule| (rule, None)));
+        // Without a rule, the default policy `allow` would let a read-only token change the keyring.
+        // The policy cannot contain this rule, because `deny` would override the other policies.
+        if read_only.is_some() && !rules.iter().any(|(rule, _)| rule.is_for_keyring()) {
+            rules.push((&DENY_KEYRING, read_only));
+        }
+        rules
+    }
+}
+
+static DENY_KEYRING: AclRule = AclRule {
+    subject: RuleSubject::ClusterWide(ClusterResource::Keyring),
+    access: AccessLevel::Deny,
+};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_only_policy_never_grants_the_keyring() {
+        let builtin = AclPolicy::clone(&AclPolicy::global_read_only());
+        let mut imported = builtin.clone();
+        imported.rules.push(keyring_rule(AccessLevel::Read));
+        imported.text.push_str("\nkeyring = \"read\"");
+        for policy in [builtin, imported] {
+            assert!(!policy.effective_text().contains("keyring"));
+            for default in [DefaultPolicy::Deny, DefaultPolicy::Allow] {
+                let acl = build_authorizer(vec![policy.clone()], default);
+                assert!(acl.can_read_operator() && acl.can_read_acl());
+                assert!(!acl.can_read_keyring() && !acl.can_write_keyring(), "{default:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn another_policy_grants_the_keyring_to_a_read_only_token() {
+        let read_only = AclPolicy::clone(&AclPolicy::global_read_only());
+        let rules = vec![keyring_rule(AccessLevel::Read)];
+        let other = AclPolicy { name: "keys".to_owned(), rules, ..read_only.clone() };
+        let acl = build_authorizer(vec![read_only, other], DefaultPolicy::Deny);
+        assert!(acl.can_read_keyring() && !acl.can_write_keyring());
+    }
+
+    fn keyring_rule(access: AccessLevel) -> AclRule {
+        AclRule { access, ..DENY_KEYRING.clone() }
+    }
+
+    fn build_authorizer(policies: Vec<AclPolicy>, default: DefaultPolicy) -> Authorizer {
+        let grants = TokenGrants {
+            accessor: UuidText::new("aaaaaaaa-0000-0000-0000-000000000001").unwrap(),
+            policies: policies.into_iter().map(Arc::new).collect(),
+            rules: Vec::new(),
+            is_management: false,
+            expires: None,
+        };
+        grants.build_authorizer(&RuleSettings {
+            datacenter: Datacenter::new("dc1").unwrap(),
+            default,
+            enable_key_list_policy: false,
+            missing_rules: None,
+        })
     }
 }

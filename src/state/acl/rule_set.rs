@@ -172,6 +172,12 @@ pub struct AclRule {
     pub access: AccessLevel,
 }
 
+impl AclRule {
+    pub(in crate::acl) fn is_for_keyring(&self) -> bool {
+        self.subject == RuleSubject::ClusterWide(ClusterResource::Keyring)
+    }
+}
+
 /// A set of ACL rules and a default policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuleSet {

@@ -255,17 +255,19 @@ impl AclPolicy {
         Arc::clone(&POLICY)
     }
 
-    /// Returns the built-in policy that allows reading everything. The API always lists it, but
-    /// stores it only when a token or role first links to it. It is then an ordinary row, which
-    /// older servers, secondary datacenters and Consul's snapshot restore all understand.
+    /// Returns the built-in policy that allows reading everything except secrets. The API always
+    /// lists it, but stores it only when a token or role first links to it. It is then an ordinary
+    /// row, which older servers, secondary datacenters and Consul's snapshot restore all understand.
     #[must_use]
     pub fn global_read_only() -> Arc<Self> {
         static POLICY: LazyLock<Arc<AclPolicy>> = LazyLock::new(|| {
             let mut policy = AclPolicy::clone(&AclPolicy::global_management());
+            policy.rules.retain(|rule| !rule.is_for_keyring());
             for rule in &mut policy.rules {
                 rule.access = AccessLevel::Read;
             }
-            let text = GLOBAL_MANAGEMENT_RULES.replace("write", "read");
+            let text = GLOBAL_MANAGEMENT_RULES.replace("keyring = \"write\"\n", "");
+            let text = text.replace("write", "read");
             Arc::new(AclPolicy {
                 id: parse_builtin_id(GLOBAL_READ_ONLY_ID),
                 name: GLOBAL_READ_ONLY_NAME.to_owned(),
@@ -282,6 +284,23 @@ impl AclPolicy {
     #[must_use]
     pub fn is_global_read_only(&self) -> bool {
         self.id.as_str() == GLOBAL_READ_ONLY_ID && self.name == GLOBAL_READ_ONLY_NAME
+    }
+
+    /// Returns the rules that are evaluated.
+    ///
+    /// Consul and earlier releases store `builtin/global-read-only` with a rule that reveals the
+    /// gossip keys. That rule is skipped here instead of being deleted from the row, so that the
+    /// replicas of all versions stay identical.
+    pub(in crate::acl) fn effective_rules(&self) -> impl Iterator<Item = &AclRule> {
+        let skips_keyring = self.is_global_read_only();
+        self.rules.iter().filter(move |rule| !(skips_keyring && rule.is_for_keyring()))
+    }
+
+    /// Returns the source text of the rules that are evaluated.
+    #[must_use]
+    pub fn effective_text(&self) -> &str {
+        static READ_ONLY: LazyLock<Arc<AclPolicy>> = LazyLock::new(AclPolicy::global_read_only);
+        if self.is_global_read_only() { &READ_ONLY.text } else { &self.text }
     }
 
     #[must_use]
