@@ -36,7 +36,7 @@ pub(crate) enum TokenCommand {
         after_help = "lictor acl token delete -id 52335370\nlictor acl token delete -id 52335370-8a39-474a-6d80-8b77a9a9354c"
     )]
     Delete(TokenDeleteFlags),
-    /// Lists tokens, without their secrets
+    /// Lists tokens; with `acl:write`, the JSON format includes their secrets
     #[command(after_help = "lictor acl token list\nlictor acl token list -format json")]
     List(AclOutputFlags),
     /// Shows a token
