@@ -7,6 +7,7 @@ data_dir=${CONSUL_DATA_DIR:-/consul/data}
 config_dir=${CONSUL_CONFIG_DIR:-/consul/config}
 
 main() {
+  [ -z "${LICTOR_ARG_COUNT-}" ] || exec_saved_command
   is_lictor_command "$@" || exec_with_init "$@"
 
   if [ "$(id -u)" = 0 ] && [ -z "${CONSUL_DISABLE_PERM_MGMT+set}" ]; then
@@ -39,8 +40,26 @@ main() {
 }
 
 # Under `docker run --init` or `--pid host`, another process 1 reaps. `tini -s` would fail under qemu.
+# tini's arguments stay in the host's process list, so the command and its secrets pass through the environment.
 exec_with_init() {
-  [ $$ != 1 ] || set -- tini -- "$@"
+  [ $$ = 1 ] || exec "$@"
+  count=0
+  for argument; do
+    count=$((count + 1))
+    export "LICTOR_ARG_$count=$argument"
+  done
+  export LICTOR_ARG_COUNT=$count
+  exec tini -- "$0"
+}
+
+# Runs the command that `exec_with_init` has saved, without the variables that hold it.
+exec_saved_command() {
+  while [ $# -lt "$LICTOR_ARG_COUNT" ]; do
+    name=LICTOR_ARG_$(($# + 1))
+    eval "set -- \"\$@\" \"\$$name\""
+    unset "$name"
+  done
+  unset LICTOR_ARG_COUNT
   exec "$@"
 }
 

@@ -272,6 +272,7 @@ fn dispatch(
     server: &dyn ServerCommands,
     output: &mut Output,
 ) -> Result<ExitCode, CliError> {
+    let arguments = agent::secrets::hide_from_process_list(arguments)?;
     let mut tree = command_tree();
     let rewritten = match arguments::rewrite_for_clap(arguments, &tree)? {
         CommandLine::Run(rewritten) => rewritten,

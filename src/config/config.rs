@@ -86,6 +86,9 @@ pub struct Config {
     pub bind_addr: IpAddr,
     /// Bind address for traffic from other datacenters (`serf_wan`). Defaults to `bind_addr`.
     pub bind_addr_wan: Option<IpAddr>,
+    /// Whether the RPC and gossip ports listen on loopback instead of the two addresses above. The
+    /// advertised address is unaffected.
+    pub is_cluster_on_loopback: bool,
     /// Bind addresses for DNS and HTTP. Never empty.
     pub client_addrs: Vec<IpAddr>,
     /// The address that other agents connect to. Detected at startup if this is `None` and
@@ -230,6 +233,7 @@ impl Config {
             acl: AclConfig::default(),
             bind_addr: if dev { loopback } else { IpAddr::V4(Ipv4Addr::UNSPECIFIED) },
             bind_addr_wan: None,
+            is_cluster_on_loopback: false,
             client_addrs: vec![loopback],
             advertise_addr: None,
             advertise_addr_wan: None,

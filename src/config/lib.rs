@@ -94,6 +94,8 @@ pub use self::security::encryption::GossipEncryption;
 pub use self::security::enrolment::{
     EnrolmentSettings, JOIN_TOKEN_ENV_VAR, JoinTokenSource, read_credentials,
 };
+pub use self::security::inline_secrets::{is_secret_fragment, is_secret_setting};
+pub use self::security::loopback::LOOPBACK_REMEDY;
 pub use self::settings::Settings;
 pub use self::sources::{ConfigFormat, ConfigSources, FlagSetting};
 pub use self::syntax::unicode::replace_invalid_unicode;
@@ -246,7 +248,8 @@ fn analyze(
     let enrolment =
         security::enrolment::apply_enrolment(&mut diagnostics, &mut merged.root, dev, purpose);
     let unenrolled = if enrolment.is_enrolled { None } else { original };
-    let config = build::build_config(&mut diagnostics, dev, &merged.root, enrolment);
+    let mut config = build::build_config(&mut diagnostics, dev, &merged.root, enrolment);
+    config.is_cluster_on_loopback = config.should_keep_cluster_on_loopback();
     if !config.server {
         security::auto_encrypt::report_auto_config(&mut diagnostics, &merged.root, purpose);
         // Otherwise, the files may belong to an agent with the flag `-server`.

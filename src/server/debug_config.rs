@@ -38,7 +38,8 @@ fn identity_and_address_settings(config: &Config, identity: &AgentIdentity) -> V
     let tcp_url = |ip: IpAddr, port: Option<u16>| {
         port.map(|port| format!("tcp://{}", SocketAddr::new(ip, port))).unwrap_or_default()
     };
-    let (advertised, bound) = (identity.advertised, config.bind_addr);
+    let advertised = identity.advertised;
+    let bound = config.lan_bind_address();
     let advertised_wan = advertised_wan_address(config, identity);
     let ports = &config.ports;
     let dns = identity.dns.iter();
@@ -64,7 +65,7 @@ fn identity_and_address_settings(config: &Config, identity: &AgentIdentity) -> V
         "SerfAdvertiseAddrLAN": tcp_url(advertised, ports.serf_lan),
         "SerfAdvertiseAddrWAN": tcp_url(advertised_wan, ports.serf_wan),
         "SerfBindAddrLAN": tcp_url(bound, ports.serf_lan),
-        "SerfBindAddrWAN": tcp_url(config.bind_addr_wan.unwrap_or(bound), ports.serf_wan),
+        "SerfBindAddrWAN": tcp_url(config.wan_bind_address(), ports.serf_wan),
         "TaggedAddresses": node_attributes(config, identity).tagged_addresses,
         "Version": CONSUL_VERSION,
     })

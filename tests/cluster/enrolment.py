@@ -140,8 +140,10 @@ class Production(ClusterTest):
         commands = [init, *invite.splitlines()]
         for host in self.members[1:]:
             is_server = host in self.servers
-            command = from_page("agent -server -join-token" if is_server else "agent -join-token")
-            commands.append(command.replace("TOKEN", server_token if is_server else client_token))
+            export, command = from_page("agent -server -data-dir" if is_server else "agent -data-dir").splitlines()
+            token = server_token if is_server else client_token
+            variable = export.removeprefix("export ").replace("=TOKEN", f"={token}")
+            commands.append(f"env {variable} {command}")
             host.command = commands[-1]
         concurrently(Host.start, self.members[1:])
         self.wait_for_voters()

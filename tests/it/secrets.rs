@@ -1,5 +1,5 @@
 //! Tests that credentials supplied by operators and clients never appear in logs, metrics, debug
-//! bundles or errors.
+//! bundles, errors or the process list.
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Output};
@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use fs_err as fs;
 use lictor_base::util::terminal::is_terminal_control;
 
-use crate::harness::TestAgent;
+use crate::harness::{TestAgent, wait_until};
 
 /// A configuration with the secret `HUNTER` in many places. `AGENT` is replaced with the address of
 /// an API that fails these requests.
@@ -82,6 +82,44 @@ fn agent_output_has_no_credentials_or_control_chars() {
         assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o007, 0, "{name}");
         assert_sanitized(&name, &fs::read_to_string(file).unwrap());
     }
+}
+
+#[test]
+fn secrets_in_flags_leave_the_process_list_and_reach_no_script() {
+    let directory = tempfile::tempdir().unwrap();
+    let key = "SFVOVEVSSFVOVEVSSFVOVA==";
+    let inherited = directory.path().join("inherited");
+    let script = directory.path().join("script");
+    let commands = format!(
+        "exec >{0}.tmp; env; for fd in 3 4 5 6 7 8 9; do [ ! -f /dev/fd/$fd ] || cat /dev/fd/$fd; done; mv {0}.tmp {0}",
+        inherited.display()
+    );
+    fs::write(&script, commands).unwrap();
+    let watch =
+        format!(r#"watches = [{{ type = "nodes" args = ["sh", "{}"] }}]"#, script.display());
+    let config = directory.path().join("watch.hcl");
+    fs::write(&config, watch).unwrap();
+    let acl = r#"acl { enabled = true default_policy = "deny" tokens { initial_management = "HUNTER" } }"#;
+    let agent = TestAgent::dev()
+        .args(["-encrypt", key, &format!("--hcl={acl}"), "-config-file"])
+        .args([&config])
+        .start();
+
+    let command_line = fs::read_to_string(format!("/proc/{}/cmdline", agent.pid())).unwrap();
+    let command_line = command_line.replace('\0', " ");
+    assert!(command_line.contains(" agent -dev -node n1 "), "{command_line}");
+    assert!(command_line.contains(" -encrypt <hidden> -hcl=<hidden> "), "{command_line}");
+    wait_until("the watch handler's output", || inherited.exists());
+    let inherited = String::from_utf8_lossy(&fs::read(inherited).unwrap()).into_owned();
+    for text in [command_line, inherited] {
+        assert!(!text.contains(key) && !text.contains("HUNTER"), "{text}");
+    }
+
+    // A reload that had lost the flags would report their settings as changed.
+    agent.http_ok("PUT", "/v1/agent/reload?token=HUNTER", "");
+    assert!(!agent.wait_for_line("configuration reloaded").contains("settings="));
+    assert!(agent.http_ok("GET", "/v1/operator/keyring?token=HUNTER", "").contains(key));
+    assert_eq!(agent.http("GET", "/v1/operator/keyring", b"").0, 403);
 }
 
 #[test]

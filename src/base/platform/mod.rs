@@ -6,6 +6,8 @@
 
 use std::process::{Command, Stdio};
 
+pub mod arguments;
+
 pub mod files;
 
 pub mod fixture;

@@ -16,6 +16,7 @@ pub(crate) mod debug;
 pub(crate) mod info;
 pub(crate) mod monitor;
 pub(crate) mod reload;
+pub(crate) mod secrets;
 pub(crate) mod validate;
 pub(crate) mod version;
 

@@ -42,7 +42,10 @@ impl Config {
     /// Returns the address of the sockets for other datacenters.
     #[must_use]
     pub fn wan_bind_address(&self) -> IpAddr {
-        self.bind_addr_wan.unwrap_or(self.bind_addr)
+        match self.bind_addr_wan {
+            Some(configured) if !self.is_cluster_on_loopback => configured,
+            Some(_) | None => self.lan_bind_address(),
+        }
     }
 
     #[must_use]

@@ -25,14 +25,9 @@ impl Config {
 
     /// Returns a warning if other hosts can write to the HTTP API without a token.
     fn unprotected_api_warning(&self) -> Option<String> {
-        let http = self.http_addrs().into_iter().filter_map(|address| match address {
-            HttpAddress::Ip(ip) => Some(ip),
-            HttpAddress::Socket(_) => None,
-        });
-        let http = http.filter(|_| self.ports.http.is_some());
         let accepts_any_client = self.ports.https.is_some() && !self.tls.https.verify_incoming;
         let https = self.https_addrs().iter().copied().filter(|_| accepts_any_client);
-        let open = http.chain(https).find(|ip: &IpAddr| !ip.is_loopback())?;
+        let open = self.http_ips().chain(https).find(|ip: &IpAddr| !ip.is_loopback())?;
         if !self.http.allow_write_from.is_empty() {
             return None;
         }
@@ -54,19 +49,39 @@ impl Config {
         ))
     }
 
-    /// Returns a warning if any host could join this server: it is configured as a single server
-    /// without gossip encryption, and neither `bind_addr` nor `advertise_addr` names an address.
+    /// Returns whether only this host can reach the API, over both HTTP and HTTPS.
+    pub(super) fn is_api_only_on_loopback(&self) -> bool {
+        let https = self.https_addrs().iter().copied().filter(|_| self.ports.https.is_some());
+        self.http_ips().chain(https).all(|ip| ip.is_loopback())
+    }
+
+    /// Returns the addresses on which the API listens for plain HTTP over TCP.
+    fn http_ips(&self) -> impl Iterator<Item = IpAddr> {
+        let ips = self.http_addrs().into_iter().filter_map(|address| match address {
+            HttpAddress::Ip(ip) => Some(ip),
+            HttpAddress::Socket(_) => None,
+        });
+        ips.filter(|_| self.ports.http.is_some())
+    }
+
+    /// Returns whether this is a single server without gossip encryption, for which neither
+    /// `bind_addr` nor `advertise_addr` names an address.
     ///
-    /// A configuration without `data_dir` gets no warning, because other files or flags must still
+    /// A configuration without `data_dir` does not count, because other files or flags must still
     /// complete it.
-    fn unprotected_gossip_warning(&self) -> Option<String> {
+    pub(super) fn is_unprotected_single_server(&self) -> bool {
         let is_full_config = self.server && self.data_dir.is_some();
         let is_standalone = self.bootstrap_expect <= 1
             && self.join.has_no_join_addresses()
             && self.join_wan.has_no_join_addresses();
         let has_address = !self.bind_addr.is_unspecified() || self.advertise_addr.is_some();
         let has_key = self.encryption.is_some() || self.enrolment.is_enabled();
-        let is_open = is_full_config && is_standalone && !has_address && !has_key;
+        is_full_config && is_standalone && !has_address && !has_key
+    }
+
+    /// Returns a warning if any host could join this server.
+    fn unprotected_gossip_warning(&self) -> Option<String> {
+        let is_open = self.is_unprotected_single_server() && !self.is_cluster_on_loopback;
         let ports = [self.ports.server, self.ports.serf_lan].into_iter().flatten();
         let ports: Vec<String> = ports.map(|port| port.to_string()).collect();
         (is_open && !ports.is_empty()).then(|| {
@@ -157,7 +172,7 @@ fn is_world_readable(path: &Path) -> bool {
 }
 
 /// Top-level keys whose values are secrets.
-const SECRET_KEYS: [&str; 7] = [
+pub(super) const SECRET_KEYS: [&str; 7] = [
     "encrypt",
     "join_token",
     "acl_token",

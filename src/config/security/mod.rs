@@ -5,4 +5,6 @@ pub(crate) mod encryption;
 pub(crate) mod enrolment;
 pub(crate) mod exposure;
 pub(crate) mod identity;
+pub(crate) mod inline_secrets;
+pub(crate) mod loopback;
 pub(crate) mod tls;

@@ -262,14 +262,12 @@ fn server_defaults_match_consul() {
     let fragments = vec!["server = true bootstrap_expect = 1 data_dir = \"/x\"".to_owned()];
     let sources = ConfigSources { fragments, ..ConfigSources::default() };
     expect![[r#"
-        warning: other hosts can join this server on ports 8300 and 8301: set `bind_addr = "127.0.0.1"` to block them, or `encrypt` to require a key
         Bootstrap = true
         BootstrapExpect = 1
         DataDir = "/x"
         LeaveOnTerm = false
         ServerMode = true
         SkipLeaveOnInt = true
-        Warnings = ["other hosts can join this server on ports 8300 and 8301: set `bind_addr = \"127.0.0.1\"` to block them, or `encrypt` to require a key"]
     "#]]
     .assert_eq(&render_load_result(&sources, Path::new("/nowhere")));
 }

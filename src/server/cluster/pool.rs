@@ -10,8 +10,10 @@ use futures_util::future::join_all;
 use lictor_agent::Agent;
 use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::cluster::event::UserEvent;
-use lictor_base::model::cluster::gossip_key::{KeyringOperation, MemberKeyringReport};
-use lictor_base::model::cluster::member::{Member, MemberStatus, MemberTags, PingOutcome};
+use lictor_base::model::cluster::gossip_key::{GossipKey, KeyringOperation, MemberKeyringReport};
+use lictor_base::model::cluster::member::{
+    LAN_MEMBER_FILE, Member, MemberStatus, MemberTags, PingOutcome, WAN_MEMBER_FILE,
+};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::supervise::TaskGroup;
@@ -20,7 +22,7 @@ use lictor_cluster::gossip::{
     BlockedUdp, CallbackOutcome, GossipError, GossipPool, GossipTiming, MemberFile, PoolOptions,
     PoolSockets,
 };
-use lictor_config::{Config, SeedAddress};
+use lictor_config::{Config, LOOPBACK_REMEDY, SeedAddress};
 use tokio::net::UdpSocket;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -43,6 +45,8 @@ pub(crate) struct PoolHandle {
     started: Instant,
     /// The ports to try, in order, for a seed address without one.
     seed_ports: Arc<[u16]>,
+    /// Whether the ports are not at the advertised address, so that no member could reach them.
+    is_on_loopback: bool,
     /// The error of the latest attempt to join the `retry_join` addresses, if it failed.
     join_error: Arc<Mutex<Option<JoinError>>>,
     rejection: Arc<Mutex<Option<MachineRejection>>>,
@@ -71,6 +75,7 @@ impl PoolHandle {
             own_member,
             started: clock::monotonic(),
             seed_ports: kind.seed_ports(config),
+            is_on_loopback: config.is_cluster_on_loopback,
             join_error: Arc::default(),
             rejection: Arc::default(),
             needs_diagnosis: Arc::default(),
@@ -81,11 +86,11 @@ impl PoolHandle {
             PoolKind::Lan => {
                 let suspicion_timeout = config.settings.node_failure_timeout;
                 let timing = GossipTiming { suspicion_timeout, ..GossipTiming::default() };
-                (&config.join, timing, config.datacenter.clone(), "members.json")
+                (&config.join, timing, config.datacenter.clone(), LAN_MEMBER_FILE)
             }
             PoolKind::Wan => {
                 let timing = GossipTiming::wan();
-                (&config.join_wan, timing, Datacenter::all(), "members-wan.json")
+                (&config.join_wan, timing, Datacenter::all(), WAN_MEMBER_FILE)
             }
         };
         let file = config.data_dir.as_ref().map(|dir| MemberFile {
@@ -231,6 +236,11 @@ impl PoolHandle {
                 "this agent has no port for other agents (`{key}`)"
             )));
         };
+        if self.is_on_loopback {
+            return Err(JoinError::other(format!(
+                "this server's RPC and gossip ports listen only on loopback: {LOOPBACK_REMEDY}"
+            )));
+        }
         let (resolved, errors) = resolve_seeds(pool, seeds, &self.seed_ports).await;
         let mut errors: Vec<_> = errors.into_iter().map(JoinError::other).collect();
         let mut answered = 0;

@@ -50,8 +50,9 @@ impl SocketRebinder {
         lan_pool: &PoolHandle,
         wan_pool: Option<&PoolHandle>,
     ) -> Result<(), ServerError> {
-        BoundPort::rebind(&mut self.rpc, config.bind_addr, None, RPC_PURPOSE).await?;
-        BoundPort::rebind(&mut self.lan, config.bind_addr, Some(lan_pool), LAN_PURPOSE).await?;
+        let lan_ip = config.lan_bind_address();
+        BoundPort::rebind(&mut self.rpc, lan_ip, None, RPC_PURPOSE).await?;
+        BoundPort::rebind(&mut self.lan, lan_ip, Some(lan_pool), LAN_PURPOSE).await?;
         BoundPort::rebind(&mut self.wan, config.wan_bind_address(), wan_pool, WAN_PURPOSE).await
     }
 }
@@ -91,10 +92,10 @@ impl ClusterSockets {
     /// # Errors
     /// Returns [`ServerError::Bind`] if the RPC or LAN port cannot be bound.
     pub(crate) fn bind(config: &Config, binder: &mut DualStackBinder) -> Result<Self, ServerError> {
+        let lan_ip = config.lan_bind_address();
         let rpc_port = if config.server { config.ports.server } else { None };
-        let rpc = binder.bind_all(&[config.bind_addr], rpc_port, |at| {
-            bind_tcp_and_return_port(at, RPC_PURPOSE)
-        })?;
+        let rpc =
+            binder.bind_all(&[lan_ip], rpc_port, |at| bind_tcp_and_return_port(at, RPC_PURPOSE))?;
         let rpc = rpc_port.map(|_| TcpListeners::new(rpc));
         let mut addresses: Vec<_> = rpc.iter().flat_map(TcpListeners::addresses).collect();
         let mut rebinder =
@@ -108,8 +109,7 @@ impl ClusterSockets {
             *movable = BoundPort::new(&tcp);
             Ok::<_, ServerError>(port.map(|_| PoolSockets::from_dual_stack_sockets(udp, tcp)))
         };
-        let lan =
-            bind_pool(config.bind_addr, config.ports.serf_lan, LAN_PURPOSE, &mut rebinder.lan)?;
+        let lan = bind_pool(lan_ip, config.ports.serf_lan, LAN_PURPOSE, &mut rebinder.lan)?;
         let wan_port = if config.server { config.ports.serf_wan } else { None };
         // Failing to bind the WAN gossip port is not fatal. A second server on the same host can
         // then still run, but cannot reach other datacenters.

@@ -14,12 +14,13 @@ use lictor_agent::{Agent, AgentOptions, ContainerFeed};
 use lictor_api::router::HttpService;
 use lictor_api::{ApiServices, HttpRules};
 use lictor_base::accept::ConnectionLimiter;
+use lictor_base::durable;
 use lictor_base::supervise::process::new_rng;
 use lictor_base::supervise::{TaskGroup, in_current_sim_process};
 use lictor_base::tls::AgentTls;
 use lictor_cluster::raft::DataDir;
 use lictor_cluster::rpc::TcpDialer;
-use lictor_config::{Config, ConfigOutline, ConfigSources, LoadedConfig};
+use lictor_config::{Config, ConfigOutline, ConfigSources, LOOPBACK_REMEDY, LoadedConfig};
 use lictor_state::publish::ViewReader;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -73,6 +74,9 @@ pub(crate) async fn start(
     let process =
         host.set_up_process(&config, &build_banner(&config, &identity, &http, &cluster))?;
     log_startup_warnings(&warnings, &sockets);
+    if config.is_cluster_on_loopback {
+        tracing::info!("the RPC and gossip ports listen only on loopback: {LOOPBACK_REMEDY}");
+    }
     address.explanation.iter().for_each(|text| tracing::info!("{text}"));
     let prepared =
         PreparedAgent { config, sources, outline, identity, data_dir, sockets, tls, process };
@@ -104,6 +108,9 @@ async fn start_components(
 ) -> Result<RunningAgent, ServerError> {
     let ProcessResources { log: log_level, metrics, files } = process;
     let pid_file = config.settings.pid_file.as_deref().map(PidFile::write).transpose()?;
+    if let Some(marker) = config.new_data_dir_marker() {
+        durable::write_atomically(&marker, b"").map_err(ServerError::File)?;
+    }
     let mut rng = new_rng();
     let credentials = enrolment::load_certificate(&config, &tls)?;
     let dialer = TcpDialer::new(tls.clone(), config.bind_addr, host.network());

@@ -311,3 +311,9 @@ impl ClusterTag {
         }
     }
 }
+
+/// The file in the data directory that lists the other members of the LAN pool.
+pub const LAN_MEMBER_FILE: &str = "members.json";
+
+/// The file in the data directory that lists the other members of the WAN pool.
+pub const WAN_MEMBER_FILE: &str = "members-wan.json";
