@@ -45,7 +45,7 @@
 //! | finding servers in a cloud | `config/network/join_provider.rs` parses the entry; `server/cluster/discovery` queries the provider |
 //! | rejoining after a partition | `cluster/gossip/membership/reconnect.rs`, `cluster/gossip/membership/exchange.rs` |
 //! | bootstrap and cluster identity | `cluster/leader/servers/identity.rs` has the rule; `server/cluster/bootstrap.rs` applies it; `cluster/remote/cluster_switch.rs` moves a client agent to a new cluster |
-//! | enrolment and the cluster CA | `server/enrolment` requests, issues and renews certificates; `base/tls/authority.rs` signs them; `state/catalog/apply/pki` stores join tokens and machines; `config/security/identity.rs` derives the settings |
+//! | enrolment and the cluster CA | `server/enrolment` requests, issues and renews certificates, and fetches missed gossip keys; `base/tls/authority.rs` signs them; `state/catalog/apply/pki` stores join tokens and machines; `config/security/identity.rs` derives the settings |
 //! | recovery from a backup | `cli/cluster/snapshot/backup.rs` saves it; `server/recovery.rs` creates the data directory; `cluster/raft/node/succession.rs` supersedes old servers that return |
 //! | `failback = false` | `state/catalog/apply/failover` decides; `server/leader/deadlines.rs` proposes its deadlines; `cluster/leader/liveness/takeover.rs` confirms that a standby is alive; `agent/sync/startup.rs` recognizes a primary that is still starting |
 //! | clusters with mixed versions | `state/catalog/level.rs` and `state/catalog/fields.rs` assign the levels; `cluster/raft/node/levels.rs` enforces them; `agent/sync/fields.rs` omits newer fields |

@@ -272,12 +272,11 @@ impl AgentBackend for RunningAgentHandle {
 
     fn recovery_settings(&self) -> Option<RecoverySettings> {
         let ClusterRole::Server(bootstrap) = &self.role else { return None };
-        let keyring = self.members.apply_keyring_op_locally(&KeyringOperation::List);
         Some(RecoverySettings {
             cluster_id: bootstrap.cluster_id()?,
             datacenter: self.datacenter.clone(),
             domain: self.domain.clone(),
-            gossip_keys: keyring.map(|it| it.report.keys).unwrap_or_default(),
+            gossip_keys: self.members.keys(),
         })
     }
 

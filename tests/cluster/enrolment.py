@@ -13,6 +13,7 @@ import os
 import re
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -518,6 +519,74 @@ class Certificates(ClusterTest):
         # The returned server is needed for the quorum.
         self.servers[1].kill()
         self.wait_for_writes(self.first, *absent)
+
+
+class GossipKeys(ClusterTest):
+    def rotate(self):
+        """Repeats each step until the pools skip the stopped agents, and returns the new key."""
+        (old,) = self.first.identity()["membership"]["gossip_keys"]
+        new = self.admin("keygen")
+        for step in f"-install {new}", f"-use {new}", f"-remove {old}":
+            until(lambda s=step: self.first.run(f"lictor keyring {s}", self.token).returncode == 0, step)
+        return new
+
+    def wait_for_key(self, host, key, pools):
+        for pool in pools:
+            keyring = host.data / f"serf/{pool}.keyring"
+            until(lambda k=keyring: json.loads(k.read_text()) == [key], f"the new key in {keyring}")
+
+    def test_machines_that_miss_a_rotation_return(self):
+        self.create_cluster()
+        server, client = self.servers[2], self.clients[1]
+        server.kill()
+        client.kill()
+        key = self.rotate()
+        server.start()
+        client.start(f"{client.command} -join {self.first.address}")
+        self.wait_for_key(server, key, ["local", "remote"])
+        self.wait_for_key(client, key, ["local"])
+        self.wait_for_voters()
+        self.wait_for_web(*self.members)
+
+    def test_client_returns_after_its_only_known_server_was_replaced(self):
+        self.init()
+        self.enrol_clients()
+        client = self.clients[1]
+        client.kill()
+        self.enrol_other_servers()
+        self.wait_for_voters()
+        key = self.rotate()
+        self.first.kill()
+        self.wait_for_expiry(client)
+        client.start(f"{client.command} -retry-join {self.servers[1].address}")
+        self.wait_for_key(client, key, ["local"])
+        self.wait_for_web(client, self.servers[1])
+
+
+class SingleServer(ClusterTest):
+    def test_ports_stay_on_loopback_until_the_server_has_had_a_member(self):
+        server, client = self.first, self.clients[0]
+        single = f"lictor agent -server -bootstrap-expect 1 -data-dir {DATA_DIR}"
+        for _ in range(2):
+            server.start(single)
+            self.assertIn("listen only on loopback: to let other agents join", server.log())
+            self.assertEqual(server.dig(f"{server.name}.node.consul"), [server.address])
+            for port in 8300, 8301, 8302:
+                with self.assertRaises(ConnectionRefusedError):
+                    socket.create_connection((server.address, port), TIMEOUT_SECONDS)
+            self.assertIn("only on loopback", server.run(f"lictor join {client.address}").stderr)
+            server.output("lictor kv put colour green; lictor leave")
+            server.process.wait(TIMEOUT_SECONDS)
+
+        server.start(f"{single} -bind {server.address}")
+        client.start(f"{AGENT} -retry-join {server.address}")
+        until(lambda: client.run("lictor kv get colour").stdout == "green\n", "a read through the client agent")
+
+        server.output("lictor leave")
+        server.process.wait(TIMEOUT_SECONDS)
+        server.start(single)
+        self.assertIn("other hosts can join this server", server.log())
+        self.wait_for_writes(client)
 
 
 class Recovery(ClusterTest):

@@ -110,6 +110,13 @@ impl PeerRestriction {
         (!self.may_enrol).then_some(self.all.unwrap_or("enrolment requires TLS"))
     }
 
+    /// Returns the digest of the key in the peer's verified certificate, if this agent uses the
+    /// cluster CA.
+    #[must_use]
+    pub fn peer_key(&self) -> Option<Digest> {
+        self.peer.as_ref().map(|peer| peer.key)
+    }
+
     /// Waits until the peer's key is revoked or its CA is no longer trusted, which may be never.
     pub async fn wait_until_distrusted(&self) {
         let Some(peer) = &self.peer else { return std::future::pending().await };
@@ -124,21 +131,23 @@ impl PeerRestriction {
     }
 }
 
-/// Determines how an agent verifies the server that it asks for a certificate.
+/// Determines how an agent verifies the server that it calls in the Enrolment lane.
 #[derive(Clone, Copy, Debug)]
 pub enum ServerTrust<'a> {
     /// Requires a server certificate with a chain to the CA certificate that has this digest.
     CaHash(Digest),
     /// Verifies the server as for any other RPC connection.
     Configured(&'a AgentTls),
+    /// Verifies the server in the same way, and also presents this agent's certificate.
+    Mutual(&'a AgentTls),
 }
 
 impl ServerTrust<'_> {
-    /// Wraps a connection to a server in TLS, without presenting a client certificate.
+    /// Wraps a connection to a server in TLS. Only `Mutual` presents a client certificate.
     ///
     /// # Errors
     /// Returns an error if the handshake fails or the server cannot be authenticated.
-    pub async fn connect_anonymously(
+    pub async fn connect(
         self,
         stream: impl Into<TcpConnection>,
         to: SocketAddr,
@@ -163,6 +172,7 @@ impl ServerTrust<'_> {
                 };
                 tls.connect_with(&contexts, config, stream, to).await
             }
+            Self::Mutual(tls) => tls.connect_rpc(stream, to).await,
         }
     }
 }

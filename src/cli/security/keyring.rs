@@ -109,9 +109,9 @@ fn warn_about_skipped_members(client: &AgentClient, output: &mut Output) {
     let skipped = abbreviate_list(skipped, SKIPPED_LISTED_MAX);
     if !skipped.is_empty() {
         output.print_diagnostic(&format!(
-            "warning: this command skips {skipped}. An agent that lacks the primary key cannot \
-             rejoin, so start each one and repeat `-install` before `-use`; see `lictor help \
-             encryption`"
+            "warning: this command skips {skipped}. Enrolled agents fetch the keys when they \
+             return. In a cluster without join tokens, start each agent and repeat `-install` \
+             before `-use`; see `lictor help encryption`"
         ));
     }
 }

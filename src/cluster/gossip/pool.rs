@@ -422,7 +422,8 @@ impl GossipPool {
         }
     }
 
-    async fn execute_remote_keyring_op(
+    /// Runs a keyring operation on one other member.
+    pub async fn execute_remote_keyring_op(
         &self,
         member: Member,
         operation: &KeyringOperation,

@@ -1,4 +1,5 @@
-//! Implements the Enrolment lane, on which an agent without a certificate asks a server for one.
+//! Implements the Enrolment lane, on which an agent without a certificate asks a server for one,
+//! and an agent with a certificate asks for the gossip keys.
 //!
 //! After the TLS and RPC handshakes, a connection carries one request and one response. Each is a
 //! big-endian length of 4 bytes, followed by the body.
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::accept::ByteStream;
+use lictor_base::model::cluster::enrolment::Digest;
 use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
 use lictor_base::supervise::RateWindow;
 use lictor_base::tls::{self, AgentConnection, ServerTrust};
@@ -20,13 +22,21 @@ use tokio::time::timeout;
 use crate::rpc::client::{Dialer as _, TcpDialer};
 use crate::rpc::handshake::{HandshakeError, RpcHello};
 
-/// Answers requests for certificates. The peer is not authenticated.
+/// Answers the requests of the Enrolment lane.
 pub trait EnrolmentHandler: Send + Sync {
     fn handle(
         &self,
         request: Bytes,
-        peer: SocketAddr,
+        peer: EnrolmentPeer,
     ) -> Pin<Box<dyn Future<Output = Bytes> + Send + '_>>;
+}
+
+/// The sender of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct EnrolmentPeer {
+    pub address: SocketAddr,
+    /// The digest of the key in its client certificate, or `None` if it is not authenticated.
+    pub key: Option<Digest>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,8 +49,7 @@ pub enum EnrolmentCallError {
     Failed(String),
 }
 
-/// Sends one request to a server, after verifying the server as `trust` specifies. Never presents a
-/// client certificate.
+/// Sends one request to a server, after verifying the server as `trust` specifies.
 ///
 /// # Errors
 /// Returns an error if the server cannot be reached or verified, refuses the connection, or does
@@ -77,7 +86,7 @@ async fn connect(
     dialer: &TcpDialer,
     trust: ServerTrust<'_>,
 ) -> Result<AgentConnection, HandshakeError> {
-    let mut stream = trust.connect_anonymously(dialer.dial(to).await?, to).await?;
+    let mut stream = trust.connect(dialer.dial(to).await?, to).await?;
     RpcHello::new(RpcLane::Enrolment, None).client_handshake(&mut stream).await?;
     Ok(stream)
 }
@@ -86,7 +95,7 @@ async fn connect(
 pub(in crate::rpc) async fn answer_request(
     stream: &mut impl ByteStream,
     handler: &dyn EnrolmentHandler,
-    peer: SocketAddr,
+    peer: EnrolmentPeer,
 ) -> io::Result<()> {
     let request = timeout(RPC_HANDSHAKE_TIMEOUT, read_message(stream, REQUEST_BYTES_MAX)).await??;
     let response = timeout(RESPONSE_TIMEOUT, handler.handle(request, peer)).await?;

@@ -40,7 +40,7 @@ pub(crate) fn apply_membership(
     set(root, &file.source, "datacenter", membership.datacenter.as_str());
     set(root, &file.source, "domain", membership.domain.as_str());
     set(root, &file.source, "server", membership.is_server);
-    // A configured key takes precedence: an agent that missed a key rotation needs the new key.
+    // A configured key takes precedence, for an agent that cannot fetch the keys after a rotation.
     if find_setting(root, "encrypt").is_none()
         && let Some(key) = membership.gossip_keys.first()
     {

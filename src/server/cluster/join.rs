@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::api_backend::MainLoopRequest;
 use crate::cluster::discovery::SeedDiscovery;
-use crate::cluster::join_error::JoinError;
+use crate::cluster::join_error::{JoinCause, JoinError};
 use crate::cluster::pool::PoolHandle;
 
 /// Joins a gossip pool at startup, and keeps retrying in the background.
@@ -54,26 +54,32 @@ impl PoolJoiner {
     /// Joins the `start_join` addresses.
     ///
     /// # Errors
-    /// Returns an error if none of them responds, unless this server is standalone.
-    pub(super) async fn join_at_startup(&self) -> Result<(), String> {
+    /// Returns an error if none of them responds, unless this server is standalone. An outdated
+    /// gossip key is no error if the agent `is_enrolled`, because it then fetches the current keys.
+    pub(super) async fn join_at_startup(&self, is_enrolled: bool) -> Result<(), String> {
         let seeds = &self.settings.start_join;
         if seeds.is_empty() {
             return Ok(());
         }
-        match self.pool.join(seeds).await.map_err(|error| error.message) {
+        match self.pool.join(seeds).await {
             Ok(answered) => {
                 tracing::info!(answered, "(LAN) joined");
                 Ok(())
             }
-            Err(reason) if self.is_standalone => {
+            Err(error) if is_enrolled && error.cause == JoinCause::GossipKey => {
+                tracing::warn!(reason = error.message, "cannot join {} yet", format_seeds(seeds));
+                self.pool.set_join_error(Some(error));
+                Ok(())
+            }
+            Err(error) if self.is_standalone => {
                 tracing::warn!(
-                    reason,
+                    reason = error.message,
                     "cannot join {}; continuing as a standalone server",
                     format_seeds(seeds)
                 );
                 Ok(())
             }
-            Err(reason) => Err(reason),
+            Err(error) => Err(error.message),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Classifies and combines the errors of attempts to join a gossip pool.
 
+use std::net::IpAddr;
+
 use lictor_base::model::marker::{GOSSIP_KEY_SETTING, OTHER_DATACENTER};
 use lictor_cluster::gossip::{GossipError, MISSED_ROTATION_REMEDY};
 
@@ -8,6 +10,8 @@ use lictor_cluster::gossip::{GossipError, MISSED_ROTATION_REMEDY};
 pub(crate) struct JoinError {
     pub(crate) cause: JoinCause,
     pub(crate) message: String,
+    /// The hosts for which the cause is [`JoinCause::GossipKey`].
+    pub(crate) hosts_with_other_key: Vec<IpAddr>,
 }
 
 /// The setting that prevents a join. Of several causes, the first in this order is reported.
@@ -21,12 +25,14 @@ pub(crate) enum JoinCause {
 
 impl JoinError {
     pub(super) fn other(message: String) -> Self {
-        Self { cause: JoinCause::Other, message }
+        Self { cause: JoinCause::Other, message, hosts_with_other_key: Vec::new() }
     }
 
     pub(super) fn combine(errors: &[Self]) -> Self {
         let cause = errors.iter().map(|it| it.cause).min().unwrap_or(JoinCause::Other);
-        Self { cause, message: errors.iter().map(|it| &*it.message).collect::<Vec<_>>().join("; ") }
+        let message = errors.iter().map(|it| &*it.message).collect::<Vec<_>>().join("; ");
+        let hosts = errors.iter().flat_map(|it| &it.hosts_with_other_key);
+        Self { cause, message, hosts_with_other_key: hosts.copied().collect() }
     }
 
     /// Appends the remedy to the message, if the message does not imply it.
@@ -51,6 +57,14 @@ impl From<&GossipError> for JoinError {
             }
             _ => JoinCause::Other,
         };
-        Self { cause, message: error.to_string() }
+        let hosts_with_other_key = match error {
+            GossipError::KeyMismatch { address, .. } | GossipError::Refused { address, .. }
+                if cause == JoinCause::GossipKey =>
+            {
+                vec![address.ip()]
+            }
+            _ => Vec::new(),
+        };
+        Self { cause, message: error.to_string(), hosts_with_other_key }
     }
 }

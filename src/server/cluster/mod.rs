@@ -280,7 +280,7 @@ impl ClusterService {
         }
         let group = &mut TaskGroup(&mut tasks, &stop);
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
-        joiner.join_at_startup().await.map_err(ServerError::Join)?;
+        joiner.join_at_startup(config.enrolment.is_enrolled).await.map_err(ServerError::Join)?;
         group.spawn("joining", || joiner.run());
         let role = spawn_server_or_client_tasks(context, &lan_pool, group);
         if let Some(primary) = catalog.primary_cache.clone() {

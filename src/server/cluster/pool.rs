@@ -265,6 +265,11 @@ impl PoolHandle {
         lock(&self.join_error).clone()
     }
 
+    /// Returns the `retry_join` hosts whose gossip key has prevented the latest attempt to join.
+    pub(crate) fn hosts_with_other_key(&self) -> Vec<IpAddr> {
+        self.join_error().map(|error| error.hosts_with_other_key).unwrap_or_default()
+    }
+
     /// Records why the servers refuse this machine's key. Returns whether that has changed.
     pub(crate) fn set_rejection(&self, rejection: Option<MachineRejection>) -> bool {
         let previous = std::mem::replace(&mut *lock(&self.rejection), rejection);
@@ -458,6 +463,24 @@ impl PoolHandle {
         operation: &KeyringOperation,
     ) -> Option<MemberKeyringReport> {
         self.pool.as_ref().map(|pool| pool.execute_local_keyring_op(operation))
+    }
+
+    /// Returns this agent's gossip keys, with the primary key first.
+    pub(crate) fn keys(&self) -> Vec<GossipKey> {
+        let listed = self.apply_keyring_op_locally(&KeyringOperation::List);
+        listed.map(|it| it.report.keys).unwrap_or_default()
+    }
+
+    /// Returns the gossip keys of a member, or none if it does not respond.
+    pub(crate) async fn fetch_keys(&self, member: &Member) -> Vec<GossipKey> {
+        let is_own = self.members().first().is_some_and(|own| own.name == member.name);
+        match &self.pool {
+            Some(pool) if !is_own => {
+                let list = KeyringOperation::List;
+                pool.execute_remote_keyring_op(member.clone(), &list).await.report.keys
+            }
+            Some(_) | None => self.keys(),
+        }
     }
 
     /// Spawns the task that delivers user events from the gossip pool to the local agent.

@@ -18,7 +18,7 @@ use lictor_base::model::report::history::Author;
 use lictor_base::supervise::LogThrottle;
 use lictor_base::tls::ServerCertNames;
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
-use lictor_cluster::rpc::EnrolmentHandler;
+use lictor_cluster::rpc::{EnrolmentHandler, EnrolmentPeer};
 use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
 use lictor_state::audit::Auditor;
@@ -31,6 +31,7 @@ use lictor_state::publish::ViewReader;
 use crate::clock;
 use crate::cluster::ClusterContext;
 use crate::cluster::pool::PoolHandle;
+use crate::enrolment::gossip_keys::{GossipKeysRequest, grant_gossip_keys};
 use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateRequest, RequestProof, UNKNOWN_MACHINE,
     build_agent_token, generate_secret, live_servers,
@@ -255,9 +256,13 @@ impl EnrolmentHandler for CertificateIssuer {
     fn handle(
         &self,
         request: Bytes,
-        peer: SocketAddr,
+        EnrolmentPeer { address: peer, key }: EnrolmentPeer,
     ) -> Pin<Box<dyn Future<Output = Bytes> + Send + '_>> {
         Box::pin(async move {
+            if let Ok(GossipKeysRequest { gossip_keys_for }) = serde_json::from_slice(&request) {
+                let result = grant_gossip_keys(self, &gossip_keys_for, key).await;
+                return serde_json::to_vec(&result).unwrap_or_default().into();
+            }
             let result = match serde_json::from_slice(&request) {
                 Ok(request) => self.decide(request, Some(peer)).await,
                 Err(_) => Err(refused("this server does not understand the request")),
@@ -279,10 +284,10 @@ fn machine_role(is_server: bool) -> AgentRole {
     AgentRole::Client { dns_names: Vec::new(), addresses: Vec::new() }
 }
 
-fn refused(reason: impl std::fmt::Display) -> CertificateError {
+pub(super) fn refused(reason: impl std::fmt::Display) -> CertificateError {
     CertificateError::Refused(reason.to_string())
 }
 
-fn unavailable(reason: impl std::fmt::Display) -> CertificateError {
+pub(super) fn unavailable(reason: impl std::fmt::Display) -> CertificateError {
     CertificateError::Unavailable(reason.to_string())
 }

@@ -8,9 +8,9 @@
 //!
 //! Invariants:
 //! - The private key never leaves the data directory, and is stored before the first request.
-//! - No request needs a client certificate, so an agent whose certificate has expired recovers.
-//! - Only a join token unlocks secrets. A signing request can be replayed, so a renewal returns
-//!   nothing but certificates.
+//! - A renewal needs no client certificate, so an agent whose certificate has expired recovers.
+//! - A signing request can be replayed, so a renewal returns nothing but certificates. The agent
+//!   token needs a join token, and the gossip keys need a join token or a machine's certificate.
 
 mod first_start;
 
@@ -21,6 +21,8 @@ mod token_check;
 mod issuer;
 
 mod renewal;
+
+mod gossip_keys;
 
 mod recovered;
 
@@ -43,22 +45,26 @@ use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::uuid_text::UuidText;
+use lictor_base::supervise::process::new_rng;
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
 use lictor_base::tls::{ServerCertNames, TlsError};
 use lictor_cluster::rpc::{EnrolmentCallError, ServerTrust, TcpDialer, call_enrolment};
 use lictor_state::acl::stored::{AclIdentities, AclToken, NodeIdentity};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 pub(crate) use self::earlier_cluster::DuplicateGuard;
 pub(crate) use self::first_start::enrol_at_first_start;
+pub(crate) use self::gossip_keys::GossipKeyFetcher;
 pub(crate) use self::issuer::CertificateIssuer;
 pub(crate) use self::recovered::RecoveredIdentity;
 pub(crate) use self::renewal::{CertificateRenewer, load_certificate};
 use crate::clock;
+use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::MachineRejection;
 
-/// The JSON request on the enrolment lane.
+/// The JSON request for a certificate on the enrolment lane.
 #[derive(Serialize, Deserialize)]
 struct CertificateRequest {
     node: NodeName,
@@ -132,6 +138,15 @@ async fn request_certificate(
     trust: ServerTrust<'_>,
     request: &CertificateRequest,
 ) -> Result<CertificateGrant, CertificateError> {
+    send_request(server, dialer, trust, request).await
+}
+
+async fn send_request<T: DeserializeOwned>(
+    server: SocketAddr,
+    dialer: &TcpDialer,
+    trust: ServerTrust<'_>,
+    request: &impl Serialize,
+) -> Result<T, CertificateError> {
     let unavailable = |reason: String| CertificateError::Unavailable(format!("{server}: {reason}"));
     let request = serde_json::to_vec(request).map_err(|error| unavailable(error.to_string()))?;
     match call_enrolment(server, dialer, trust, &request).await {
@@ -191,6 +206,29 @@ fn accept_certificate(credentials: &mut AgentCredentials, certificate: IssuedCer
     credentials.certificate = Some(certificate);
 }
 
+/// Returns the RPC addresses of the live servers in random order, or else the stored ones.
+///
+/// Without the gossip key, an agent cannot learn of servers that have replaced the stored ones, so
+/// the result then also has the hosts that have refused its attempt to join.
+fn other_servers(pool: &PoolHandle, credentials: Option<&AgentCredentials>) -> Vec<SocketAddr> {
+    let members = pool.members();
+    let mut servers = live_servers(members.get(1..).unwrap_or_default());
+    if servers.is_empty()
+        && let Some(membership) = credentials.and_then(|it| it.membership.as_ref())
+    {
+        let own = live_servers(members.get(..1).unwrap_or_default());
+        servers.extend(membership.servers.iter().filter(|server| !own.contains(server)));
+        for ip in pool.hosts_with_other_key() {
+            if servers.iter().all(|server| server.ip != ip) {
+                servers.extend(membership.servers.first().map(|it| ServerAddress { ip, ..*it }));
+            }
+        }
+    }
+    let first = new_rng().usize(..servers.len().max(1));
+    servers.rotate_left(first);
+    servers.iter().map(|server| SocketAddr::new(server.ip, server.rpc_port)).collect()
+}
+
 fn live_servers(members: &[Member]) -> Vec<ServerAddress> {
     let servers = members.iter().filter(|it| it.is_server() && it.status == MemberStatus::Alive);
     let address = |server: &Member| {
@@ -223,3 +261,6 @@ fn build_agent_token(node: &NodeName, datacenter: &Datacenter, secret: TokenSecr
 
 /// The reason with which a server declines to renew a stranger's certificate.
 const UNKNOWN_MACHINE: &str = "this server does not know the machine";
+
+/// The delay after which an agent also sends its request to the next server.
+const REQUEST_STAGGER: Duration = Duration::from_millis(200);

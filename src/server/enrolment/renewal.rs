@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +9,12 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::durable;
 use lictor_base::model::cluster::enrolment::{AgentCredentials, IssuedCertificate};
-use lictor_base::model::cluster::gossip_key::KeyringOperation;
 use lictor_base::model::cluster::member::Member;
 use lictor_base::model::config::tls::Issuance;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::Now;
 use lictor_base::problems::ProblemSource;
-use lictor_base::supervise::process::new_rng;
 use lictor_base::supervise::{LogThrottle, TaskSupervisor};
 use lictor_base::tls::{AgentTls, authority};
 use lictor_cluster::rpc::ServerTrust;
@@ -36,8 +33,8 @@ use crate::cluster::unavailability::MachineRejection;
 use crate::diagnostics::problems::overdue_renewal;
 use crate::enrolment::first_start::load_or_create_key;
 use crate::enrolment::{
-    CertificateIssuer, CertificateRequest, RequestProof, accept_certificate, build_agent_token,
-    live_servers, request_certificate, save_credentials,
+    CertificateIssuer, CertificateRequest, REQUEST_STAGGER, RequestProof, accept_certificate,
+    build_agent_token, live_servers, other_servers, request_certificate, save_credentials,
 };
 use crate::{ServerError, clock};
 
@@ -285,8 +282,8 @@ impl CertificateRenewer {
         if !servers.is_empty() && is_joined && proposer.leader_contact().has_leader {
             current.servers = servers;
         }
-        let keyring = self.members.apply_keyring_op_locally(&KeyringOperation::List);
-        if let Some(keys) = keyring.map(|it| it.report.keys).filter(|keys| !keys.is_empty()) {
+        let keys = self.members.keys();
+        if !keys.is_empty() {
             current.gossip_keys = keys;
         }
         if current != *stored {
@@ -321,7 +318,8 @@ impl CertificateRenewer {
         let mut members = self.members.clone();
         let mut unknown_count = 0;
         loop {
-            let servers = self.other_servers().into_iter().filter(|it| asked.insert(*it));
+            let servers = other_servers(&self.members, self.credentials.as_ref());
+            let servers = servers.into_iter().filter(|it| asked.insert(*it));
             responses.extend((0..).zip(servers).map(|(turn, server)| async move {
                 sleep(REQUEST_STAGGER * turn).await;
                 let trust = ServerTrust::Configured(tls);
@@ -383,21 +381,6 @@ impl CertificateRenewer {
         Ok(CertificateRequest { node: self.node.clone(), signing_request, proof })
     }
 
-    /// Returns the RPC addresses of the live servers in random order, or else the stored ones.
-    fn other_servers(&self) -> Vec<SocketAddr> {
-        let members = self.members.members();
-        let mut servers = live_servers(members.get(1..).unwrap_or_default());
-        if servers.is_empty() {
-            let stored = self.credentials.iter().filter_map(|it| it.membership.as_ref());
-            let own = live_servers(members.get(..1).unwrap_or_default());
-            let stored = stored.flat_map(|membership| &membership.servers);
-            servers.extend(stored.filter(|server| !own.contains(server)));
-        }
-        let first = new_rng().usize(..servers.len().max(1));
-        servers.rotate_left(first);
-        servers.iter().map(|server| SocketAddr::new(server.ip, server.rpc_port)).collect()
-    }
-
     fn install(&mut self, certificate: IssuedCertificate) -> Result<(), String> {
         let key = &self.credentials.as_ref().ok_or("this agent has no key")?.key;
         self.tls.install_certificate(key, &certificate).map_err(|error| error.to_string())?;
@@ -443,9 +426,6 @@ const AUTHORITY_FILE: &str = "ca.pem";
 /// The largest backward step of the clock that causes no renewal. It is less than the time by which
 /// certificates are backdated.
 const CLOCK_STEP_MAX: Duration = Duration::from_secs(60);
-
-/// The delay after which a renewal also asks the next server.
-const REQUEST_STAGGER: Duration = Duration::from_millis(200);
 
 const TICK: Duration = Duration::from_secs(1);
 

@@ -12,7 +12,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::supervise::LogThrottle;
 use lictor_base::tls::{AgentTls, authority};
-use lictor_cluster::rpc::EnrolmentHandler as _;
+use lictor_cluster::rpc::{EnrolmentHandler as _, EnrolmentPeer};
 use lictor_config::{Config, ConfigSources};
 use lictor_state::acl::{Authorizer, TokenError, TokenResolver};
 use lictor_state::catalog::Command;
@@ -25,6 +25,7 @@ use crate::clock;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::pool_kind::PoolKind;
 use crate::cluster::unavailability::MachineRejection;
+use crate::enrolment::gossip_keys::GossipKeysRequest;
 use crate::enrolment::{
     CertificateError, CertificateGrant, CertificateIssuer, CertificateRequest, RequestProof,
     enrol_at_first_start, load_certificate,
@@ -147,6 +148,24 @@ async fn removed_machine_cannot_renew() {
 }
 
 #[tokio::test]
+async fn gossip_keys_need_the_certificate_of_a_current_machine() {
+    let server = IssuerHarness::new().await;
+    let node = NodeName::new(MACHINE).unwrap();
+    let request = serde_json::to_vec(&GossipKeysRequest { gossip_keys_for: node.clone() }).unwrap();
+    let send = async |key| server.send_with_certificate(request.clone(), key).await;
+    assert_refused(send(None).await, "needs a client certificate");
+    let stranger = new_key();
+    let error = parse_response(send(Some(&stranger)).await).err().unwrap();
+    assert_eq!(error.rejection(), Some(MachineRejection::Unknown));
+    // The machine is authorized, but this server has no gossip pool to confirm its keys.
+    let error = parse_response(send(Some(&server.machine_key)).await).err().unwrap();
+    assert!(error.to_string().contains("no majority of the voters"), "{error}");
+
+    server.apply(Command::MachineRemove(MachineRemove { node })).await;
+    assert_refused(send(Some(&server.machine_key)).await, &EnrolmentError::Removed.to_string());
+}
+
+#[tokio::test]
 async fn auto_encrypt_needs_allow_tls() {
     let server = IssuerHarness::new().await;
     let response = server.request("app", &new_key(), auto_encrypt(Some("writer"))).await;
@@ -225,7 +244,14 @@ impl IssuerHarness {
 
     /// Passes a request to the handler of the enrolment lane, and returns the JSON response.
     async fn send(&self, request: Vec<u8>) -> Value {
-        let response = self.issuer.handle(request.into(), ([127, 0, 0, 1], 1).into()).await;
+        self.send_with_certificate(request, None).await
+    }
+
+    /// Sends a request on a connection whose client certificate has `key`.
+    async fn send_with_certificate(&self, request: Vec<u8>, key: Option<&PrivateKeyPem>) -> Value {
+        let key = key.map(|key| authority::key_digest(key).unwrap());
+        let peer = EnrolmentPeer { address: ([127, 0, 0, 1], 1).into(), key };
+        let response = self.issuer.handle(request.into(), peer).await;
         serde_json::from_slice(&response).unwrap()
     }
 }

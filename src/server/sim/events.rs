@@ -194,7 +194,7 @@ impl EventBuilder<'_> {
         self.add_sequence(NodeSelector::All, &[(NodeAction::Start, 0)]);
     }
 
-    /// Rotates the gossip key while a client agent is off, and later gives it the new key.
+    /// Rotates the gossip key while a client agent is off, and then starts that agent.
     fn rotate_key_without_one_machine(&mut self) {
         let Some(agent) = self.rng.choice(1..=self.script.agents).map(NodeSelector::Agent) else {
             return;
@@ -203,9 +203,7 @@ impl EventBuilder<'_> {
         self.add_sequence(agent, &[(NodeAction::Kill, 5)]);
         self.add(ScriptAction::RotateKey, 0);
         self.at += Duration::from_secs(3);
-        // A node that was still stopping at the first recovery has missed the rotation too.
         self.recover();
-        self.add(ScriptAction::NodeAction(NodeAction::Rekey, self.nodes_and_added_servers()), 0);
     }
 
     /// Adds one event after the cluster has recovered, when few agents have another reason to sync.

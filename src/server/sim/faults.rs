@@ -10,11 +10,9 @@ use tokio::time::{Instant, sleep};
 use crate::sim::evidence::apply_instance_event;
 use crate::sim::hosts::HostId;
 use crate::sim::membership::MembershipRequest;
-use crate::sim::operator::{NEW_GOSSIP_KEY, OperatorRequest};
-use crate::sim::process::ProcessControl;
+use crate::sim::operator::OperatorRequest;
 use crate::sim::script::{NodeAction, NodeSelector, ScriptAction};
 use crate::sim::simulation::{Simulation, current_leader};
-use crate::sim::site::Site;
 
 impl Simulation {
     pub(super) fn apply(&mut self, action: &ScriptAction) {
@@ -79,10 +77,8 @@ impl Simulation {
             (NodeAction::RewindClock(time), Some(control)) => {
                 control.process.set_clock(|now| Now(0).after(now.since(Now(0).after(time))));
             }
-            (NodeAction::Rekey, Some(process)) => self.restart_with_new_key(host, &process),
             (
                 NodeAction::Stop
-                | NodeAction::Rekey
                 | NodeAction::Interrupt
                 | NodeAction::Pause(_)
                 | NodeAction::SkewClock(_)
@@ -133,22 +129,6 @@ impl Simulation {
                 self.membership_requests.send(MembershipRequest { change, number }).unwrap();
             }
         }
-    }
-
-    /// Applies the manual's remedy to an agent that has missed the rotation of the gossip key.
-    fn restart_with_new_key(&mut self, host: HostId, process: &ProcessControl) {
-        let keyrings = process.machine.data_dir.join("serf");
-        let Ok(keys) = fs_err::read(keyrings.join("local.keyring")) else { return };
-        if serde_json::from_slice::<Vec<String>>(&keys).unwrap()[0] == NEW_GOSSIP_KEY {
-            return;
-        }
-        self.hosts().kill(host);
-        fs_err::remove_dir_all(keyrings).unwrap();
-        let site = self.servers.site();
-        let common_config = format!(r#"{} encrypt = "{NEW_GOSSIP_KEY}""#, site.common_config);
-        self.servers.set_site(Site { common_config, ..site.clone() });
-        self.start(host);
-        self.servers.set_site(site);
     }
 
     /// Writes through each running client agent for `time`, and reports its first failed write.

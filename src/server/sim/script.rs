@@ -164,8 +164,6 @@ pub(super) enum NodeAction {
     RollBackDisk,
     /// `rename n1`: gives the server a new node name from its next start on.
     Rename,
-    /// `rekey a1`: restarts a running node with the new gossip key, if it has missed `rotate-key`.
-    Rekey,
     /// Makes the server's disk writes fail until it is restarted.
     FailDisk,
     /// `fill n1`: leaves too little free space on the server's disk for it to accept writes.

@@ -21,7 +21,6 @@ const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("copy-disk", NodeAction::CopyDisk),
     ("roll-back", NodeAction::RollBackDisk),
     ("rename", NodeAction::Rename),
-    ("rekey", NodeAction::Rekey),
     ("deregister", NodeAction::Deregister),
     ("stop", NodeAction::Stop),
     ("interrupt", NodeAction::Interrupt),
@@ -200,7 +199,6 @@ fn parse_node_action(node_action: NodeAction, selectors: &[&str]) -> Result<Scri
         | NodeAction::RewindClock(_)
         | NodeAction::ForceLeave
         | NodeAction::Prune
-        | NodeAction::Rekey
         | NodeAction::Deregister => {}
         _ if selectors.iter().any(is_agent) => return Err("only servers can do that".to_owned()),
         _ => {}

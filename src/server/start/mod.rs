@@ -36,7 +36,7 @@ use crate::dns::DnsServer;
 use crate::dns::overlay::OwnState;
 use crate::dns::prefetch::PrefetchSelector;
 use crate::dns::secondaries::SecondaryNotifier;
-use crate::enrolment::{self, CertificateRenewer, DuplicateGuard};
+use crate::enrolment::{self, CertificateRenewer, DuplicateGuard, GossipKeyFetcher};
 use crate::host::{Host, ProcessResources};
 use crate::http::{CONNECTION_METRICS, HttpListener, HttpServerContext};
 use crate::process::banner::Banner;
@@ -146,6 +146,9 @@ async fn start_components(
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
     if let Some(renewer) = renewer {
         group.0.spawn(in_current_sim_process(renewer.run_until_stopped(shutdown.http.clone())));
+    }
+    if let Some(fetcher) = GossipKeyFetcher::new(context, &cluster) {
+        group.spawn("gossip keys", || fetcher.run());
     }
     let monitor = AddressMonitor::new(context, address, &cluster, &handle, host.interfaces());
     group.0.spawn(in_current_sim_process(monitor.run_until_stopped(shutdown.leader.clone())));

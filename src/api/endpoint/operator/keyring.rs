@@ -11,6 +11,7 @@ use axum::body::{Body, Bytes};
 use axum::http::Method;
 use axum::response::Response;
 use lictor_base::model::cluster::gossip_key::{GossipKey, KeyringOperation, MemberKeyringReport};
+use lictor_state::cluster::ReadConsistency;
 use serde_json::Value;
 
 use crate::Api;
@@ -89,6 +90,11 @@ async fn change_keyring(
     if parse_local_only(call)? {
         let text = "Invalid use of local-only: local-only can only be set for list requests";
         return Err(bad_request_error(text));
+    }
+    // Enrolled agents adopt the keyring of a majority of the servers, so that majority would undo
+    // a change that it has missed.
+    if api.services.reader.load().pki().has_machines() {
+        api.services.proposer.read_barrier(ReadConsistency::Linearizable).await?;
     }
     let body = read_json_body_bytes(body).await?;
     let key = parse_json(&body).and_then(|value| {

@@ -32,7 +32,7 @@ use self::connection::RpcServerConnection;
 use crate::raft_threads;
 use crate::rpc::DisconnectCallback;
 use crate::rpc::client::configure_socket;
-use crate::rpc::enrolment::{self, EnrolmentHandler, EnrolmentRateLimiter};
+use crate::rpc::enrolment::{self, EnrolmentHandler, EnrolmentPeer, EnrolmentRateLimiter};
 use crate::rpc::handshake::{self, HandshakeError, RpcHello};
 
 #[derive(Clone)]
@@ -293,7 +293,10 @@ impl RpcListenerContext {
                 }
                 return;
             }
-            RpcLane::Enrolment => return self.serve_enrolment(stream, peer).await,
+            RpcLane::Enrolment => {
+                let peer = EnrolmentPeer { address: peer, key: restriction.peer_key() };
+                return self.serve_enrolment(stream, peer).await;
+            }
         };
         let is_restricted = restriction.refusal_reason(true).is_some();
         let caller = Caller { peer, hello, is_restricted };
@@ -353,11 +356,11 @@ impl RpcListenerContext {
         refusal.map_or(Ok(()), Err)
     }
 
-    async fn serve_enrolment(&self, mut stream: impl ByteStream, peer: SocketAddr) {
+    async fn serve_enrolment(&self, mut stream: impl ByteStream, peer: EnrolmentPeer) {
         let Some(handler) = &self.options.enrolment else { return };
         let answer = enrolment::answer_request(&mut stream, &**handler, peer);
         if let Some(Err(error)) = self.stop.run_until_cancelled(answer).await {
-            tracing::debug!(%peer, %error, "an enrolment request was not answered");
+            tracing::debug!(peer = %peer.address, %error, "an enrolment request was not answered");
         }
         shutdown_and_discard_input(stream, LINGER_TIMEOUT, &self.stop).await;
     }

@@ -25,8 +25,8 @@ use tokio_util::sync::CancellationToken;
 use crate::rpc::fixture::ScriptedHandler;
 use crate::rpc::handshake::{LANES, RpcHello};
 use crate::rpc::{
-    EnrolmentCallError, EnrolmentHandler, RPC_CONNECTION_METRICS, RpcServerOptions, ServerTrust,
-    TcpDialer, call_enrolment, serve,
+    EnrolmentCallError, EnrolmentHandler, EnrolmentPeer, RPC_CONNECTION_METRICS, RpcServerOptions,
+    ServerTrust, TcpDialer, call_enrolment, serve,
 };
 
 struct EchoHandler;
@@ -35,7 +35,7 @@ impl EnrolmentHandler for EchoHandler {
     fn handle(
         &self,
         request: Bytes,
-        _: SocketAddr,
+        _: EnrolmentPeer,
     ) -> Pin<Box<dyn Future<Output = Bytes> + Send + '_>> {
         Box::pin(std::future::ready(request))
     }
@@ -116,7 +116,7 @@ async fn peer_without_certificate_can_only_enrol() {
     let (agent, _) = enrol(&ca, AgentRole::Server);
     for lane in LANES.into_iter().filter(|lane| *lane != RpcLane::Enrolment) {
         let stream = TcpStream::connect(server).await.unwrap();
-        let stream = ServerTrust::Configured(&agent).connect_anonymously(stream, server).await;
+        let stream = ServerTrust::Configured(&agent).connect(stream, server).await;
         let refusal = refusal_of(stream.unwrap(), lane).await;
         assert_eq!(refusal, "a connection without a client certificate can only enrol");
     }

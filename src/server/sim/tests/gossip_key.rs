@@ -1,27 +1,130 @@
-//! Tests the problems that an agent with an outdated gossip key causes.
+//! Tests the return of agents that have missed a rotation of the gossip key.
 
-use std::time::Duration;
-
+use lictor_base::model::cluster::gossip_key::GossipKey;
 use serde_json::json;
-use tokio::time::sleep;
 
+use crate::sim::SimServers;
+use crate::sim::agents::SimAgents;
 use crate::sim::operator::{NEW_GOSSIP_KEY, rotate_gossip_key};
 use crate::sim::process::AgentHandle;
-use crate::sim::site::Protection;
-use crate::sim::tests::outage::TestCluster;
+use crate::sim::site::{OPERATOR_TOKEN, Protection, Site};
+use crate::sim::tests::outage::{TestCluster, wait};
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
-async fn agent_that_missed_a_rotation_gets_the_remedy_at_both_ends() {
-    let cluster = TestCluster::start(1, Protection::Enrolled).await;
+async fn enrolled_agents_return_after_a_missed_rotation() {
+    // The three absent agents can still gossip with each other, and their certificates expire.
+    let cluster = start_enrolled_servers(5).await;
     cluster.agents.kill(1);
-    sleep(Duration::from_secs(10)).await;
+    cluster.servers.kill(4);
+    cluster.servers.kill(5);
+    wait(15).await;
+    rotate_gossip_key(&cluster.servers).await.unwrap();
+    cluster.servers.start(4).await;
+    cluster.servers.start(5).await;
+    cluster.agents.start(1).unwrap().wait_for_startup().await;
+    wait(40).await;
+    let servers = (1..=5).map(|number| cluster.servers.server(number).unwrap().handle);
+    for agent in servers.chain([cluster.agent(1)]) {
+        assert_eq!(agent.agent.gossip_keys(), [new_key()], "{}", agent.name());
+        assert_eq!(count_alive(&agent).await, 9, "{}", agent.name());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn enrolled_agent_completes_a_partly_missed_rotation() {
+    for steps_seen in [1, 2] {
+        let cluster = TestCluster::start(1, Protection::Enrolled).await;
+        let old_key = cluster.server().agent.gossip_keys()[0].to_string();
+        let steps = [("POST", NEW_GOSSIP_KEY), ("PUT", NEW_GOSSIP_KEY), ("DELETE", &old_key)];
+        for (index, (method, key)) in steps.into_iter().enumerate() {
+            if index == steps_seen {
+                cluster.agents.kill(1);
+                wait(15).await;
+            }
+            assert_eq!(change_keyring(&cluster.server(), method, key).await, 200);
+        }
+        cluster.agents.start(1).unwrap().wait_for_startup().await;
+        wait(20).await;
+        assert_eq!(cluster.agent(1).agent.gossip_keys(), [new_key()], "{steps_seen}");
+        assert_eq!(count_alive(&cluster.server()).await, 5, "{steps_seen}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn removed_machine_does_not_get_the_new_key() {
+    let cluster = TestCluster::start(1, Protection::Enrolled).await;
+    let old_keys = cluster.agent(1).agent.gossip_keys();
+    cluster.agents.kill(1);
+    wait(15).await;
+    let request = "DELETE /v1/operator/machine/a1";
+    let removal = cluster.server().send_as(OPERATOR_TOKEN, request, &[]).await;
+    assert_eq!(removal.unwrap().status, 200);
     rotate_gossip_key(&cluster.servers).await.unwrap();
     cluster.agents.start(1).unwrap().wait_for_startup().await;
-    sleep(Duration::from_secs(30)).await;
+    wait(60).await;
+    assert_eq!(cluster.agent(1).agent.gossip_keys(), old_keys);
+    assert_eq!(count_alive(&cluster.server()).await, 4);
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn minority_of_the_servers_cannot_change_the_keyring() {
+    let cluster = start_enrolled_servers(3).await;
+    cluster.servers.kill(2);
+    cluster.servers.kill(3);
+    wait(15).await;
+    assert_eq!(change_keyring(&cluster.server(), "POST", NEW_GOSSIP_KEY).await, 500);
+    assert!(!cluster.server().agent.gossip_keys().contains(&new_key()));
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn agent_without_enrolment_gets_the_remedy_at_both_ends() {
+    let servers = SimServers::new(1, 1);
+    let common_config = r#"encrypt = "MDEyMzQ1Njc4OWFiY2RlZg==""#.to_owned();
+    servers.set_site(Site { common_config, ..servers.site() });
+    servers.start(1).await;
+    servers.wait_for_leader().await;
+    let cluster = TestCluster { agents: SimAgents::new(&servers, 1, 1), servers };
+    cluster.agents.start(1).unwrap().wait_for_startup().await;
+    wait(30).await;
+    cluster.agents.kill(1);
+    wait(10).await;
+    rotate_gossip_key(&cluster.servers).await.unwrap();
+    cluster.agents.start(1).unwrap().wait_for_startup().await;
+    wait(30).await;
     let problems = |agent: &AgentHandle| json!(agent.agent.problems().own.to_report()).to_string();
     for text in [problems(&cluster.server()), problems(&cluster.agent(1))] {
         assert!(text.contains("serf/*.keyring") && !text.contains("open port"), "{text}");
         assert!(!text.contains(NEW_GOSSIP_KEY), "{text}");
     }
+}
+
+/// Starts a cluster with `count` voters and four client agents.
+async fn start_enrolled_servers(count: u8) -> TestCluster {
+    let cluster = TestCluster::start(1, Protection::Enrolled).await;
+    for number in 2..=count {
+        cluster.servers.start(number).await;
+    }
+    wait(30).await;
+    cluster
+}
+
+/// Returns the status of the response.
+async fn change_keyring(server: &AgentHandle, method: &str, key: &str) -> u16 {
+    let request = format!("{method} /v1/operator/keyring");
+    let body = json!({"Key": key}).to_string();
+    server.send_as(OPERATOR_TOKEN, &request, body.as_bytes()).await.unwrap().status
+}
+
+async fn count_alive(agent: &AgentHandle) -> usize {
+    let members = agent.send_as(OPERATOR_TOKEN, "GET /v1/agent/members", &[]).await.unwrap().json();
+    members.as_array().unwrap().iter().filter(|it| it["Status"] == 1).count()
+}
+
+fn new_key() -> GossipKey {
+    GossipKey::new(NEW_GOSSIP_KEY).unwrap()
 }
