@@ -160,8 +160,8 @@ impl ServerCommands for Server {
         recover::run(flags, output)
     }
 
-    fn describe_pending_import(&self, config: &Config) -> Vec<String> {
-        lictor_server::describe_pending_import(config)
+    fn describe_next_start(&self, config: &Config) -> Vec<String> {
+        lictor_server::describe_next_start(config)
     }
 }
 

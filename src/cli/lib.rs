@@ -71,8 +71,8 @@ pub trait ServerCommands {
     /// Returns an error if the data directories or the snapshot cannot be used.
     fn recover(&self, flags: &RecoverFlags, output: &mut Output) -> Result<(), CliError>;
 
-    /// Returns the warnings and notes about the data that `import_dir` will skip.
-    fn describe_pending_import(&self, config: &Config) -> Vec<String>;
+    /// Returns the warnings and notes that depend on the contents of the data directory.
+    fn describe_next_start(&self, config: &Config) -> Vec<String>;
 }
 
 /// Runs a command line and returns its exit code.

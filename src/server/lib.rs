@@ -95,7 +95,7 @@ use lictor_base::util::terminal::quote_for_shell;
 use lictor_cluster::gossip::GossipError;
 use lictor_cluster::raft::RaftNodeError;
 use lictor_cluster::raft_threads;
-use lictor_config::{ConfigLoadError, ConfigSources, LoadedConfig};
+use lictor_config::{Config, ConfigLoadError, ConfigSources, LoadedConfig};
 use lictor_dns::forward;
 
 #[doc(hidden)]
@@ -108,7 +108,6 @@ pub use crate::process::open_files::OpenFileBudget;
 pub use crate::recovery::{RecoveredMachine, recover_from_snapshot};
 use crate::running::AgentSignals;
 use crate::running::config_watcher::ConfigWatcher;
-pub use crate::start::takeover::describe_pending_import;
 pub use crate::telemetry::panics::install_panic_hook;
 pub use crate::tokens::AclSettingsError;
 
@@ -146,6 +145,15 @@ pub fn run(sources: &ConfigSources) -> Result<ExitCode, ServerError> {
     // the main thread panicked and the panic hook has logged it.
     runtime.shutdown_background();
     result.unwrap_or_else(|_| Ok(ExitCode::from(PANIC_EXIT_CODE)))
+}
+
+/// Returns the warnings and notes of `lictor validate` that depend on the data directory. They are
+/// no errors, because the files may be meant for another machine.
+#[must_use]
+pub fn describe_next_start(config: &Config) -> Vec<String> {
+    let mut lines = start::takeover::describe_pending_import(config);
+    lines.extend(tokens::check_server_acls(config).err().map(|error| format!("warning: {error}")));
+    lines
 }
 
 /// Enrols and starts an agent on `host`, and runs it until it is stopped.

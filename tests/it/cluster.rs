@@ -209,7 +209,7 @@ fn global_token_is_valid_in_all_datacenters() {
     let dir = tempfile::tempdir().unwrap();
     let (file, management) = (dir.path().join("acl.hcl"), "11111111-1111-1111-1111-111111111111");
     let config = format!(
-        "primary_datacenter = \"dc1\" acl {{ enabled = true \
+        "primary_datacenter = \"dc1\" acl {{ enabled = true default_policy = \"allow\" \
          tokens {{ initial_management = \"{management}\" }} }}"
     );
     fs_err::write(&file, config).unwrap();

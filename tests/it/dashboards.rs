@@ -73,6 +73,7 @@ fn scrape(agent: &TestAgent) -> String {
 
 const ACL_CONFIG: &str = r#"acl {
     enabled = true
+    default_policy = "allow"
     tokens {
         initial_management = "5f1c0b52-7d0e-4c55-9a53-0a6f3d0f44aa"
         default = "5f1c0b52-7d0e-4c55-9a53-0a6f3d0f44aa"

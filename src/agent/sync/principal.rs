@@ -74,11 +74,16 @@ impl PrincipalSelector<'_> {
         }
     }
 
-    /// Returns the token for `command`. For a deregistration, the token of the removed definition
-    /// follows, because the agent's own tokens may be unable to write the service.
+    /// Returns the token for `command`. For a deregistration, the token of the removed definition or
+    /// of the check's service follows, because the agent's own tokens may be unable to write that.
     pub(super) async fn list_candidates(&self, command: &Command) -> Vec<Principal> {
-        let removed = self.removed.find(command).filter(|_| self.tokens.is_acl_enabled());
-        std::iter::once(self.select(command).await).chain(removed).collect()
+        let mut candidates = vec![self.select(command).await];
+        if self.tokens.is_acl_enabled() && matches!(command, Command::Deregister(_)) {
+            let (service, _) = self.find_definitions(command);
+            let service_token = || to_principal(self.local.token_of(service?));
+            candidates.extend(self.removed.find(command).or_else(service_token));
+        }
+        candidates
     }
 
     /// Returns whether a command registers a service, or else a check, that came from the API.

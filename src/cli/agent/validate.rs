@@ -81,7 +81,7 @@ pub(crate) fn run(
                 let certificates = tls::certificate_expiry_warnings(&loaded.config)
                     .map_err(tls::tls_to_cli_error)?;
                 diagnostics.extend(certificates.iter().map(|text| format!("warning: {text}")));
-                diagnostics.extend(server.describe_pending_import(&loaded.config));
+                diagnostics.extend(server.describe_next_start(&loaded.config));
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
                 outline = loaded.outline;
                 dynamic_zones = loaded.config.dns_primary.zones;

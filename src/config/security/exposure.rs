@@ -44,8 +44,10 @@ impl Config {
         } else {
             ""
         };
+        let condition =
+            if self.may_adopt_acls() { ", unless the servers deny by default" } else { "" };
         Some(format!(
-            "any client that can reach the HTTP API at {open} can write without a token: {advice}{scripts}"
+            "any client that can reach the HTTP API at {open} can write without a token{condition}: {advice}{scripts}"
         ))
     }
 

@@ -245,10 +245,7 @@ fn generate_secret() -> TokenSecret {
 }
 
 fn build_agent_token(node: &NodeName, datacenter: &Datacenter, secret: TokenSecret) -> AclToken {
-    let accessor = match UuidText::new(&Uuid::new_v4().to_string()) {
-        Ok(accessor) => accessor,
-        Err(error) => unreachable!("a generated UUID is invalid: {error}"),
-    };
+    let accessor = UuidText::from(Uuid::new_v4());
     let identity = NodeIdentity { node: node.to_string(), datacenter: datacenter.to_string() };
     AclToken {
         description: format!("Agent token of machine {node}"),

@@ -87,7 +87,9 @@ impl AgentProcess {
             terminate: control.terminate.clone(),
             interrupt: control.interrupt.clone(),
             on_start: Box::new(move |started| {
-                drop(slot.upgrade().map(|slot| slot.set(started)));
+                if let Some(slot) = slot.upgrade() {
+                    drop(slot.set(started));
+                }
                 serving.cancel();
             }),
         };

@@ -75,8 +75,7 @@ impl<'a> ConsulTakeover<'a> {
 }
 
 /// Returns the warnings and notes of `lictor validate` about the data that `import_dir` will skip.
-#[must_use]
-pub fn describe_pending_import(config: &Config) -> Vec<String> {
+pub(crate) fn describe_pending_import(config: &Config) -> Vec<String> {
     let is_pending = config.data_dir.as_deref().is_none_or(lictor_agent::is_first_start);
     let source = match config.settings.import_dir.as_deref() {
         Some(source) if is_pending => source,

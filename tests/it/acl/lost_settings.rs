@@ -1,6 +1,7 @@
 //! Tests that a server does not start with ACL settings that would open its data by accident.
 
 use std::path::Path;
+use std::process::Command;
 
 use crate::harness::{AgentBuilder, TestAgent};
 
@@ -17,6 +18,10 @@ fn server_that_has_denied_needs_both_settings() {
         let (_, output) = server(dir.path(), config).expect_start_failure();
         assert!(output.contains("Restore the `acl` block"), "{config}: {output}");
     }
+    let file = dir.path().join("server.hcl");
+    fs_err::write(&file, format!("server = true data_dir = \"{}\"", dir.path().display())).unwrap();
+    let validation = Command::new(env!("CARGO_BIN_EXE_lictor")).arg("validate").arg(file).output();
+    assert!(String::from_utf8(validation.unwrap().stderr).unwrap().contains("Restore the `acl`"));
     for config in [
         r#"acl_datacenter = "dc1" acl_default_policy = "deny""#,
         r#"acl_datacenter = "dc1" acl { default_policy = "deny" }"#,

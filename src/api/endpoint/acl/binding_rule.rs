@@ -55,7 +55,7 @@ pub(super) async fn create_binding_rule(
     if !input.id.is_empty() {
         return Err(ApiError::invalid(ID_MISMATCH));
     }
-    store_binding_rule(&api, &call, generate_uuid()?, input).await
+    store_binding_rule(&api, &call, generate_uuid(), input).await
 }
 
 pub(super) async fn update_binding_rule(

@@ -100,8 +100,8 @@ pub(super) async fn clone_legacy_token(api: Api, call: ApiCall) -> Result<Respon
     }
     let existing = find_token_by_secret(&api, &call)?.ok_or(TokenError::Unknown)?;
     let token = AclToken {
-        accessor: generate_uuid()?,
-        secret: TokenSecret::new(generate_uuid()?.as_str()),
+        accessor: generate_uuid(),
+        secret: TokenSecret::new(generate_uuid().as_str()),
         ..AclToken::clone(&existing)
     };
     store_token_and_respond(&api, &call, token).await
@@ -180,8 +180,8 @@ async fn store_legacy_token(
     let token = match existing {
         Some(existing) => AclToken::clone(&existing),
         None => {
-            let secret = if id.is_empty() { generate_uuid()?.to_string() } else { id };
-            let token = AclToken::new(generate_uuid()?, TokenSecret::new(&secret));
+            let secret = if id.is_empty() { generate_uuid().to_string() } else { id };
+            let token = AclToken::new(generate_uuid(), TokenSecret::new(&secret));
             AclToken { created: api.services.backend.now(), ..token }
         }
     };

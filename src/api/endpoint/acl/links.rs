@@ -15,9 +15,8 @@ use crate::Api;
 use crate::error::ApiError;
 use crate::json::acl::input::AclLinkInput;
 
-pub(super) fn generate_uuid() -> Result<UuidText, ApiError> {
-    UuidText::new(&Uuid::new_v4().to_string())
-        .map_err(|error| ApiError::Internal(error.to_string()))
+pub(super) fn generate_uuid() -> UuidText {
+    Uuid::new_v4().into()
 }
 
 /// Parses the UUID of an ACL object from the request path. `kind` names the type of object in the

@@ -136,7 +136,7 @@ pub(super) async fn log_in(api: Api, call: ApiCall, body: Body) -> Result<Respon
         created: now,
         expires: (method.token_life != 0).then_some(Now(now.0.saturating_add(method.token_life))),
         method: Some(method.name.clone()),
-        ..AclToken::new(generate_uuid()?, TokenSecret::new(generate_uuid()?.as_str()))
+        ..AclToken::new(generate_uuid(), TokenSecret::new(generate_uuid().as_str()))
     };
     store_linked_builtin_policy(&api, &token.policies).await?;
     let accessor = token.accessor.clone();

@@ -69,7 +69,7 @@ pub(super) async fn create_policy(
     }
     let input = read_policy_input(body).await?;
     reject_client_supplied_id("policy", &input.id)?;
-    store_policy(&api, &call, generate_uuid()?, input).await
+    store_policy(&api, &call, generate_uuid(), input).await
 }
 
 pub(super) async fn update_policy(

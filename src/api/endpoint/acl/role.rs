@@ -64,7 +64,7 @@ pub(super) async fn create_role(api: Api, call: ApiCall, body: Body) -> Result<R
     }
     let input = read_role_input(body).await?;
     reject_client_supplied_id("role", &input.id)?;
-    store_role(&api, &call, generate_uuid()?, input).await
+    store_role(&api, &call, generate_uuid(), input).await
 }
 
 pub(super) async fn update_role(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {

@@ -65,7 +65,7 @@ pub(super) async fn bootstrap_acl(
     let token = AclToken {
         description: "Bootstrap Token (Global Management)".to_owned(),
         created: api.services.backend.now(),
-        ..AclToken::new(generate_uuid()?, parse_or_generate_secret(&secret)?)
+        ..AclToken::new(generate_uuid(), parse_or_generate_secret(&secret)?)
             .with_global_management()
     };
     let accessor = token.accessor.clone();
@@ -292,8 +292,8 @@ async fn clone_token(
     let description =
         if input.description.is_empty() { existing.description.clone() } else { input.description };
     let token = AclToken {
-        accessor: generate_uuid()?,
-        secret: TokenSecret::new(generate_uuid()?.as_str()),
+        accessor: generate_uuid(),
+        secret: TokenSecret::new(generate_uuid().as_str()),
         name: if input.name.is_empty() { existing.name.clone() } else { input.name },
         description,
         is_local: existing.is_local || primary::is_secondary_datacenter(api),
@@ -312,7 +312,7 @@ fn build_token_from_input(api: &Api, input: &TokenInput) -> Result<AclToken, Api
     let already_in_use =
         |what: &str| ApiError::Refused(format!("Invalid Token: {what} is already in use"));
     let accessor = match input.accessor.as_str() {
-        "" => generate_uuid()?,
+        "" => generate_uuid(),
         accessor => UuidText::new(accessor).map_err(|error| {
             let lookup = "Failed acl token lookup by accessor: failed acl token lookup";
             ApiError::Refused(format!("{lookup}: index error: {error}"))
@@ -337,7 +337,7 @@ fn build_token_from_input(api: &Api, input: &TokenInput) -> Result<AclToken, Api
 /// Validates the secret supplied by the client, or generates one if `input` is empty.
 fn parse_or_generate_secret(input: &str) -> Result<TokenSecret, ApiError> {
     match input {
-        "" => Ok(TokenSecret::new(generate_uuid()?.as_str())),
+        "" => Ok(TokenSecret::new(generate_uuid().as_str())),
         // Secrets are case-sensitive, so keep the original string instead of the parsed UUID.
         secret if UuidText::new(secret).is_ok() => Ok(TokenSecret::new(secret)),
         _ => Err(ApiError::refused("Invalid Token: SecretID is not a valid UUID")),

@@ -223,7 +223,7 @@ impl<'a> PolicyJson<'a> {
     pub(crate) fn new(policy: &'a AclPolicy) -> Self {
         let datacenters = non_empty_list(&policy.datacenters);
         Self {
-            rules: Some(&policy.text),
+            rules: Some(policy.effective_text()),
             datacenters: datacenters.map(PolicyDatacentersJson::Listed),
             ..Self::for_list_response(policy)
         }
