@@ -35,6 +35,8 @@ mod error;
 
 mod output;
 
+mod period;
+
 mod file;
 
 mod listing;

@@ -162,6 +162,7 @@ impl AgentBackend for RunningAgentHandle {
 
     fn leave_cluster(&self, caller: Principal) -> BackendFuture<'_> {
         Box::pin(async {
+            self.diagnostics.hand_over_leave(&*self.tokens, &caller).await;
             let (left_sender, left) = oneshot::channel();
             let request = RequestedLeave { caller, left: left_sender };
             // Do not wait if the main loop's request queue is full: a shutdown or a series of

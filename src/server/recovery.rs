@@ -19,7 +19,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_cluster::raft::{self, DataDir, RaftOptions};
 use lictor_state::acl::AclsDisabled;
-use lictor_state::catalog::archive::{Archive, RecoverySettings};
+use lictor_state::catalog::archive::{Archive, ArchiveMeta, RecoverySettings};
 use lictor_state::catalog::command::Deregistration;
 use lictor_state::catalog::{Catalog, Command, Reply};
 use lictor_state::cluster::{NullTransport, Proposer as _};
@@ -30,6 +30,7 @@ use crate::diagnostics::audit::recoveries::{
 };
 use crate::enrolment::{RecoveredIdentity, write_keyrings};
 use crate::start::identity;
+use crate::tokens::DenyRecord;
 use crate::{ServerError, clock};
 
 /// The identity of a recovered server in a cluster with join tokens.
@@ -71,8 +72,7 @@ pub fn recover_from_snapshot(
     let apply = apply_commands(DataDir::open(&staging)?, node, commands);
     runtime.map_err(ServerError::Runtime)?.block_on(apply)?;
 
-    install_files(&staging, path, meta.recovery.as_ref(), identity.as_ref())
-        .map_err(ServerError::File)?;
+    install_files(&staging, path, &meta, identity.as_ref()).map_err(ServerError::File)?;
     Ok(identity.map(|identity| identity.machine))
 }
 
@@ -153,19 +153,22 @@ async fn apply_commands(
 fn install_files(
     staging: &Path,
     data_dir: &Path,
-    settings: Option<&RecoverySettings>,
+    meta: &ArchiveMeta,
     identity: Option<&RecoveredIdentity>,
 ) -> io::Result<()> {
     for name in RAFT_ENTRIES {
         fs::rename(staging.join(name), data_dir.join(name))?;
     }
-    if let Some(RecoverySettings { cluster_id, gossip_keys, .. }) = settings {
+    if let Some(RecoverySettings { cluster_id, gossip_keys, .. }) = &meta.recovery {
         let id = cluster_id.to_string();
         durable::write_atomically(&data_dir.join(RECOVERED_FILE), id.as_bytes())?;
         raft::record_recovery(data_dir, *cluster_id, clock::now())?;
         if !gossip_keys.is_empty() {
             write_keyrings(data_dir, gossip_keys, true)?;
         }
+    }
+    if meta.denies_by_default {
+        DenyRecord::STRICTEST.write(data_dir)?;
     }
     identity.map(|identity| identity.save(data_dir)).transpose()?;
     note_recovery(data_dir, RecoveryKind::Snapshot)?;
@@ -195,7 +198,8 @@ fn change_owner_recursively(path: &Path, user: u32, group: u32) -> io::Result<()
 const RAFT_ENTRIES: [&str; 4] = ["raft", "state", "watermark", "cluster"];
 
 /// The other files and directories that a recovery may create.
-const OTHER_ENTRIES: [&str; 9] = [
+const OTHER_ENTRIES: [&str; 10] = [
+    DenyRecord::FILE_NAME,
     "LOCK",
     "format",
     "lineage",

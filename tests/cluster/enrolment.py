@@ -575,6 +575,8 @@ class SingleServer(ClusterTest):
                 with self.assertRaises(ConnectionRefusedError):
                     socket.create_connection((server.address, port), TIMEOUT_SECONDS)
             self.assertIn("only on loopback", server.run(f"lictor join {client.address}").stderr)
+            local = "-node local -http-port -1 -dns-port -1 -serf-lan-port 0 -join 127.0.0.1"
+            self.assertIn("only on loopback", server.run(f"lictor agent -dev -server=false {local}").stderr)
             server.output("lictor kv put colour green; lictor leave")
             server.process.wait(TIMEOUT_SECONDS)
 

@@ -29,7 +29,7 @@ pub fn hide(real: &[OsString], visible: &[OsString]) -> io::Result<Infallible> {
     }
     fcntl(&file, FcntlArg::F_SETFD(FdFlag::empty()))?;
     let mut arguments = Vec::new();
-    for argument in visible {
+    for argument in loader_arguments(real).iter().chain(visible) {
         arguments.push(CString::new(argument.as_bytes())?);
     }
     arguments.push(CString::new(format!("{DESCRIPTOR_FLAG}{}", file.as_raw_fd()))?);
@@ -58,6 +58,16 @@ pub fn restore_hidden(visible: &[OsString]) -> io::Result<Option<Vec<OsString>>>
     let mut fields = contents.split(|byte| *byte == 0);
     set_process_name(&CString::new(fields.next().unwrap_or_default())?);
     Ok(Some(fields.map(|field| OsStr::from_bytes(field).to_owned()).collect()))
+}
+
+/// Returns the dynamic loader and its options, if the program was started as `ld.so PROGRAM`. The
+/// loader is then the executable, and has removed them from the `real` arguments.
+fn loader_arguments(real: &[OsString]) -> Vec<OsString> {
+    let command_line = fs_err::read("/proc/self/cmdline").unwrap_or_default();
+    let all = command_line.split_inclusive(|byte| *byte == 0);
+    let count = all.clone().count().saturating_sub(real.len());
+    let without_terminator = all.take(count).filter_map(|field| field.strip_suffix(b"\0"));
+    without_terminator.map(|field| OsStr::from_bytes(field).to_owned()).collect()
 }
 
 fn parse_descriptor_flag(flag: &OsStr) -> Option<RawFd> {

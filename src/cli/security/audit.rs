@@ -13,12 +13,13 @@ use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::error::CliError;
 use crate::output::Output;
 use crate::output::table::{OutputFormat, render_rows};
+use crate::period;
 
 /// Flags of `lictor audit`.
 #[derive(Args)]
 pub(crate) struct Flags {
     /// Start of the period: a duration before now, such as `8h` or `7d`, a date, or an RFC 3339 time
-    #[arg(long, value_name = "TIME", default_value = "24h")]
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = period::parse_since)]
     since: PastTime,
     /// End of the period; now by default
     #[arg(long, value_name = "TIME")]
@@ -47,6 +48,13 @@ pub(crate) struct Flags {
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if flags.accessor_id.as_deref() == Some("") {
         return Err(CliError::message("The value of -accessor-id is empty"));
+    }
+    let now = period::now();
+    if flags.until.is_some_and(|until| until.to_time(now) < flags.since.to_time(now)) {
+        return Err(CliError::with_hint(
+            "the period ends before it begins",
+            "set -since, which is `24h` by default, to an earlier time than -until",
+        ));
     }
     let client = AgentClient::new(&flags.client, output)?;
     let report = fetch_all_pages(&client, flags)?;

@@ -82,6 +82,7 @@ pub(in crate::gossip) type JoinReplySender = oneshot::Sender<Result<NodeName, Go
 pub(in crate::gossip) struct PoolDriver {
     pub(in crate::gossip) membership: Membership,
     pub(in crate::gossip) datacenter: Datacenter,
+    pub(in crate::gossip) join_refusal: Option<String>,
     /// Source networks from which gossip is accepted. Empty allows all.
     pub(in crate::gossip) allowed: Arc<[IpNet]>,
     pub(in crate::gossip) clock: GossipClock,

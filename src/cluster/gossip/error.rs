@@ -37,6 +37,6 @@ pub enum GossipError {
 
 /// The keyring files override `encrypt`, so changing that setting alone has no effect.
 pub const MISSED_ROTATION_REMEDY: &str = "an enrolled agent that has missed a key rotation fetches \
-    the keys from the servers; for any other, delete `serf/*.keyring` in its data directory, and \
-    restart it with `encrypt` set to the key that `lictor keyring -list-primary` prints on a \
-    working agent";
+    the keys once a majority of the servers with those keys is running; otherwise, delete \
+    `serf/*.keyring` in its data directory, and restart it with `encrypt` set to the key that \
+    `lictor keyring -list-primary` prints on a working agent";

@@ -176,7 +176,9 @@ impl PoolDriver {
             ));
         }
         let now = self.clock.now();
-        let reason = if frame.datacenter == self.datacenter {
+        let reason = if let Some(reason) = &self.join_refusal {
+            reason.clone()
+        } else if frame.datacenter == self.datacenter {
             let response = if frame.continues {
                 self.membership
                     .merge_record_chunk(frame.records, now)

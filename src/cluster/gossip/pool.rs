@@ -48,6 +48,8 @@ pub struct PoolOptions {
     pub datacenter: Datacenter,
     /// Source networks from which gossip is accepted. Empty allows all.
     pub allowed_networks: Vec<IpNet>,
+    /// If set, every join is refused with this reason.
+    pub join_refusal: Option<String>,
     pub timing: GossipTiming,
     /// The file in which members are persisted across restarts, if any.
     pub member_file: Option<MemberFile>,
@@ -127,6 +129,7 @@ impl GossipPool {
         let task = PoolDriver {
             membership,
             datacenter: options.datacenter.clone(),
+            join_refusal: options.join_refusal.clone(),
             allowed: Arc::clone(&allowed),
             clock,
             socket: sockets.datagrams,

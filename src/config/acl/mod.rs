@@ -71,6 +71,14 @@ pub struct AgentTokens {
     pub file_services: Option<TokenSecret>,
 }
 
+impl AclConfig {
+    /// Returns whether the configuration sets both `enabled` and `default_policy`.
+    #[must_use]
+    pub fn is_explicit(&self) -> bool {
+        self.is_enabled_set && self.is_default_policy_set
+    }
+}
+
 impl Default for AclConfig {
     fn default() -> Self {
         Self {

@@ -74,6 +74,7 @@ use crate::leader::liveness::LivenessMonitor;
 use crate::process::open_files::OpenFileBudget;
 use crate::relay::RelayHandler;
 use crate::start::settings::{self, AgentIdentity};
+use crate::tokens::refuse_denying_cluster;
 
 /// This agent's RPC client, its own RPC address and its dialer. They are needed to
 /// create the Raft node, so they exist before the rest of the cluster service.
@@ -279,6 +280,15 @@ impl ClusterService {
             tasks.spawn(in_current_sim_process(serving));
         }
         let group = &mut TaskGroup(&mut tasks, &stop);
+        if let Some(data_dir) = config.data_dir.clone()
+            && backend.cluster_tag() == ClusterTag::Empty
+            && !config.bootstrap
+            && !config.acl.is_explicit()
+        {
+            let pool = lan_pool.clone();
+            let requests = requests.clone();
+            group.spawn("ACLs of the cluster", || refuse_denying_cluster(pool, data_dir, requests));
+        }
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
         joiner.join_at_startup(config.enrolment.is_enrolled).await.map_err(ServerError::Join)?;
         group.spawn("joining", || joiner.run());

@@ -101,6 +101,10 @@ impl PoolHandle {
             local_member: own,
             datacenter,
             allowed_networks: join.allowed_cidrs.clone(),
+            // An agent on this machine could join, but would then call the advertised address.
+            join_refusal: config.is_cluster_on_loopback.then(|| {
+                format!("its RPC and gossip ports listen only on loopback: {LOOPBACK_REMEDY}")
+            }),
             timing: GossipTiming { failed_retention: join.reconnect_timeout, ..timing },
             member_file: file,
             has_coordinates: !config.settings.disable_coordinates,

@@ -90,6 +90,8 @@ enum DiagnosticsRequest {
     Dismissals(BTreeSet<ServiceName>),
     /// Requests the audit records that the principal may read.
     Audit(AuditQuery, RemotePrincipal),
+    /// Records that this server leaves at the request of the principal, which needs `agent:write`.
+    Leave(NodeName, RemotePrincipal),
 }
 
 impl ClusterDiagnostics {
@@ -147,6 +149,9 @@ impl ClusterDiagnostics {
             DiagnosticsRequest::Audit(query, caller) => {
                 Ok(encode_message(&self.read_audit_log(tokens, query, &(&caller).into()).await?))
             }
+            DiagnosticsRequest::Leave(server, caller) => {
+                Ok(encode_message(&self.record_leave(tokens, server, &(&caller).into()).await?))
+            }
             DiagnosticsRequest::Lookups(records) => {
                 self.store_lookups(records);
                 Ok(encode_message(&()))
@@ -174,10 +179,11 @@ impl ClusterDiagnostics {
         (results.into_iter().flatten().collect(), unreachable)
     }
 
-    /// Returns whether a server has accepted the report.
+    /// Returns whether another server has accepted the report.
     async fn report_to_any_server(&self, report: &DiagnosticsRequest) -> bool {
         // On a client agent, `leader` is its current server, to which it already has a connection.
         let mut status = self.proposer.cluster_status();
+        status.peers.retain(|server| server.node != self.node);
         status.peers.sort_by_key(|it| Some(it.id) != status.leader);
         for server in status.peers {
             if self.query_server::<()>(server.address, report).await.is_ok() {

@@ -8,8 +8,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use lictor_base::durable;
+use lictor_base::model::cluster::member::MemberStatus;
 use lictor_config::Config;
 use serde::{Deserialize, Serialize};
+use tokio::sync::mpsc;
+
+use crate::api_backend::MainLoopRequest;
+use crate::cluster::pool::PoolHandle;
+use crate::tokens::settings::ServerAcls;
 
 /// The other ACL settings of servers that deny by default.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +28,7 @@ pub(crate) struct DenyRecord {
 #[derive(Debug, thiserror::Error)]
 pub enum AclSettingsError {
     #[error(
-        "this server has enforced ACLs that deny by default, but its configuration no longer sets \
+        "this server's cluster has ACLs that deny by default, but its configuration does not set \
          both `acl.enabled` and `acl.default_policy`, so it would open the data in {} to every \
          caller. Restore the `acl` block. To open the data on purpose, set both, for example \
          `acl {{ enabled = false default_policy = \"allow\" }}`",
@@ -40,10 +46,10 @@ pub enum AclSettingsError {
 pub(crate) fn check_server_acls(config: &Config) -> Result<(), AclSettingsError> {
     let Some(dir) = config.data_dir.as_ref().filter(|_| config.server) else { return Ok(()) };
     let acl = &config.acl;
-    if acl.is_enabled_set && acl.is_default_policy_set {
+    if acl.is_explicit() {
         return Ok(());
     }
-    if dir.join(FILE_NAME).exists() {
+    if dir.join(DenyRecord::FILE_NAME).exists() {
         return Err(AclSettingsError::Lost(dir.clone()));
     }
     if acl.enabled && matches!(dir.join("raft").try_exists(), Ok(false)) {
@@ -52,13 +58,43 @@ pub(crate) fn check_server_acls(config: &Config) -> Result<(), AclSettingsError>
     Ok(())
 }
 
+/// Stops a server that joins its first cluster without explicit ACL settings if that cluster denies
+/// by default. The record then prevents its restart, because it may have received data already.
+pub(crate) async fn refuse_denying_cluster(
+    mut pool: PoolHandle,
+    data_dir: PathBuf,
+    requests: mpsc::Sender<MainLoopRequest>,
+) {
+    // Only the first servers count. Later ones may belong to a rollout of ACLs.
+    let servers = loop {
+        let members = pool.members();
+        let others = members.iter().skip(1);
+        let servers = others.filter(|it| it.is_server() && it.status == MemberStatus::Alive);
+        match ServerAcls::from_tags(&servers.map(|it| &*it.tags).collect::<Vec<_>>()) {
+            ServerAcls::Unknown => pool.changed().await,
+            known => break known,
+        }
+    };
+    if let Some(record) = servers.deny_record() {
+        DenyRecord::store(Some(record), &data_dir);
+        let reason = AclSettingsError::Lost(data_dir).to_string();
+        // This fails only if the agent is stopping anyway.
+        drop(requests.send(MainLoopRequest::Fail(reason)).await);
+    }
+    std::future::pending::<()>().await;
+}
+
 impl DenyRecord {
+    pub(crate) const FILE_NAME: &str = "acl-deny.json";
+
+    pub(crate) const STRICTEST: Self = Self { enable_key_list_policy: true, dns_reads_all: false };
+
     /// Reads the record. A file that cannot be read counts as the strictest settings.
     pub(crate) fn load(data_dir: &Path) -> Option<Self> {
-        let bytes =
-            durable::read_if_exists(&data_dir.join(FILE_NAME), FILE_BYTES_MAX).transpose()?;
+        let path = data_dir.join(Self::FILE_NAME);
+        let bytes = durable::read_if_exists(&path, FILE_BYTES_MAX).transpose()?;
         let record = bytes.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        Some(record.unwrap_or(Self { enable_key_list_policy: true, dns_reads_all: false }))
+        Some(record.unwrap_or(Self::STRICTEST))
     }
 
     /// Writes or deletes the record, and returns whether that succeeded. A failure is only logged,
@@ -67,22 +103,20 @@ impl DenyRecord {
         if Self::load(data_dir) == record {
             return true;
         }
-        let path = data_dir.join(FILE_NAME);
-        let write = || -> io::Result<()> {
-            match record {
-                Some(record) => durable::write_atomically(&path, &serde_json::to_vec(&record)?)?,
-                None => fs_err::remove_file(&path)?,
-            }
-            fs_err::File::open(data_dir)?.sync_all()
+        let result = match record {
+            Some(record) => record.write(data_dir),
+            None => fs_err::remove_file(data_dir.join(Self::FILE_NAME)),
         };
-        let result = write();
         if let Err(error) = &result {
             tracing::warn!(%error, "cannot record the ACL settings in the data directory");
         }
         result.is_ok()
     }
-}
 
-const FILE_NAME: &str = "acl-deny.json";
+    pub(crate) fn write(self, data_dir: &Path) -> io::Result<()> {
+        durable::write_atomically(&data_dir.join(Self::FILE_NAME), &serde_json::to_vec(&self)?)?;
+        fs_err::File::open(data_dir)?.sync_all()
+    }
+}
 
 const FILE_BYTES_MAX: u64 = 4096;

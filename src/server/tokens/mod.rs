@@ -49,7 +49,9 @@ use tokio::time::Instant;
 
 use crate::clock;
 pub use crate::tokens::deny_record::AclSettingsError;
-pub(crate) use crate::tokens::deny_record::{DenyRecord, check_server_acls};
+pub(crate) use crate::tokens::deny_record::{
+    DenyRecord, check_server_acls, refuse_denying_cluster,
+};
 pub(crate) use crate::tokens::follower::AclFollower;
 pub(crate) use crate::tokens::secondary::SecondaryTokenResolver;
 pub(crate) use crate::tokens::settings::AclSettings;

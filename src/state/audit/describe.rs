@@ -91,6 +91,9 @@ pub(super) fn describe_command(catalog: &Catalog, command: &Command) -> Vec<Desc
         }
         Command::AuthoritySet(_) => cluster(AuditKind::Ca, "rotate the CA"),
         Command::AutopilotSet(_) => cluster(AuditKind::Server, "configure autopilot"),
+        Command::Restore(restore) if restore.revives_tokens => {
+            cluster(AuditKind::Snapshot, "restore a snapshot with its deleted tokens")
+        }
         Command::Restore(_) => cluster(AuditKind::Snapshot, "restore a snapshot"),
         Command::SessionCreate(_)
         | Command::SessionDestroy(_)

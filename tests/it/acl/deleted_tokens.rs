@@ -55,7 +55,8 @@ fn restore_lists_deleted_tokens_and_revives_them_only_on_request() {
     let notes = run(&["restore"]);
     assert!(notes.contains(&id) && notes.contains("-revive-tokens"), "{notes}");
     assert!(!notes.contains(&leaked) && !can_write(&server, &leaked));
-    assert_eq!(run(&["restore", "-revive-tokens"]), "");
+    let notes = run(&["restore", "-revive-tokens"]);
+    assert!(notes.starts_with("Revived:") && notes.contains(&id), "{notes}");
     assert!(can_write(&server, &leaked));
 }
 

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use crate::acl::mismatch::start_server;
 use crate::harness::{AgentBuilder, TestAgent};
 
 #[test]
@@ -43,6 +44,34 @@ fn only_a_new_server_needs_a_default_policy() {
     }
     server(dir.path(), r#"acl { enabled = true default_policy = "allow" }"#).start().kill();
     assert_eq!(write_anonymously(&server(dir.path(), "acl { enabled = true }").start()), 200);
+}
+
+#[test]
+fn new_server_without_settings_does_not_stay_in_a_denying_cluster() {
+    let first_dir = tempfile::tempdir().unwrap();
+    let tokens = r#"acl { tokens { initial_management = "root" default = "root" } }"#;
+    let first = server(first_dir.path(), DENY).args(["-hcl", tokens]).start();
+    let dir = tempfile::tempdir().unwrap();
+    let (status, output) = match first.peer_server("n2", dir.path()).try_start() {
+        Ok(second) => second.wait(),
+        Err(failure) => failure,
+    };
+    assert!(!status.success() && output.contains("Restore the `acl` block"), "{output}");
+    first.peer_server("n2", dir.path()).expect_start_failure();
+}
+
+#[test]
+fn recovered_server_needs_the_settings_of_its_snapshot() {
+    let (_, snapshot) = start_server("deny").http("GET", "/v1/snapshot?token=root", b"");
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("state.snap");
+    let data_dir = dir.path().join("data");
+    fs_err::write(&file, snapshot).unwrap();
+    let mut recover = Command::new(env!("CARGO_BIN_EXE_lictor"));
+    recover.args(["operator", "recover", "-yes", "-snapshot"]).args([&file, &data_dir]);
+    assert!(recover.output().unwrap().status.success());
+    let (_, output) = server(&data_dir, "").expect_start_failure();
+    assert!(output.contains("Restore the `acl` block"), "{output}");
 }
 
 fn server(dir: &Path, config: &str) -> AgentBuilder {

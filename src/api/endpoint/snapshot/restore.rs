@@ -61,11 +61,12 @@ pub(crate) async fn restore_snapshot(
     let _permit = api.snapshot_limiter.restores.try_acquire().map_err(|_| busy())?;
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let id = uuid::Uuid::new_v4().to_string();
+    let revives_tokens = call.params.is_enabled("revive-tokens");
     let options = RestoreOptions {
         id: id.clone(),
         grace,
         is_forced: call.params.is_enabled("force"),
-        revives_tokens: call.params.is_enabled("revive-tokens"),
+        revives_tokens,
         caller: api.services.tokens.token_secret_for_principal(&call.principal),
     };
     // The live catalog decides which tokens the restore omits, so it must have every deletion.
@@ -108,7 +109,7 @@ pub(crate) async fn restore_snapshot(
     }
     let mut lines: Vec<String> =
         provenance.skipped.iter().map(|skipped| format!("Left out: {skipped}\n")).collect();
-    lines.extend(describe_deleted_tokens(&deleted_tokens));
+    lines.extend(describe_deleted_tokens(&deleted_tokens, revives_tokens));
     lines.extend(restored_global_tokens_warning(&api));
     let failovers = api.services.reader.load().failover_records();
     lines.extend(describe_lost_failovers(failovers.keys()).map(|line| line + "\n"));
@@ -146,16 +147,18 @@ fn restored_global_tokens_warning(api: &Api) -> Option<String> {
     })
 }
 
-/// Lists the tokens that the restore has omitted, and names the flag that brings them back.
-fn describe_deleted_tokens(tokens: &[Arc<AclToken>]) -> Option<String> {
+/// Lists the tokens of the snapshot that had been deleted in this cluster.
+fn describe_deleted_tokens(tokens: &[Arc<AclToken>], are_revived: bool) -> Option<String> {
     if tokens.is_empty() {
         return None;
     }
-    let mut lines = vec![
+    let heading = if are_revived {
+        "Revived: the following tokens, which had been deleted in this cluster"
+    } else {
         "Left out: the following tokens, which were deleted in this cluster. To bring them back, \
          repeat the restore with `-revive-tokens` (`?revive-tokens`)"
-            .to_owned(),
-    ];
+    };
+    let mut lines = vec![heading.to_owned()];
     for token in tokens.iter().take(DELETED_TOKENS_LISTED_MAX) {
         let AuditCaller { name, accessor } = describe_token(token);
         let accessor = accessor.as_ref().map_or("<hidden>", UuidText::as_str);
@@ -182,7 +185,7 @@ struct ValidatedSnapshot {
     commands: Vec<Command>,
     has_check_settings: bool,
     query_warnings: Vec<String>,
-    /// The tokens of the snapshot that stay deleted, oldest first.
+    /// The tokens of the snapshot that were deleted in this cluster, oldest first.
     deleted_tokens: Vec<Arc<AclToken>>,
 }
 
@@ -223,7 +226,7 @@ fn decode_snapshot(
 }
 
 /// Adds the caller's token to the snapshot's catalog, and removes the tokens that were deleted in
-/// this cluster. Returns those with the oldest first, because short-lived tokens matter least.
+/// this cluster unless they are to be revived. Returns those with the oldest first, because short-lived tokens matter least.
 fn prepare_tokens(
     api: &Api,
     catalog: &mut Catalog,

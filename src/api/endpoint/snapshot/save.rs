@@ -10,6 +10,7 @@ use futures_util::{StreamExt as _, stream};
 use lictor_base::model::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_TIMEOUT};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
+use lictor_state::acl::DefaultPolicy;
 use lictor_state::catalog::archive::{self, ArchiveMeta, ArchivedServer};
 use lictor_state::cluster::{ProposeError, ReadConsistency};
 use tokio::runtime::Handle;
@@ -53,6 +54,7 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     let settings = api.services.backend.recovery_settings();
     let description = ArchiveMeta {
         cluster: settings.as_ref().map(|it| it.cluster_id),
+        denies_by_default: api.services.tokens.default_policy() == DefaultPolicy::Deny,
         recovery: settings.filter(|_| has_recovery),
         ..ArchiveMeta::new(view.revision().0, cluster.term, now.0, members.collect())
     };

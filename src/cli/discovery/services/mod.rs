@@ -128,12 +128,6 @@ fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> 
     let path = flags.node.as_deref().map_or("/v1/agent/service/register".to_owned(), external_path);
     for (name, body) in bodies {
         let context = format!("Error registering service \"{name}\"");
-        if flags.node.is_some() && has_check_with_possible_secret(&body) {
-            output.print_diagnostic(&format!(
-                "warning: everyone who may read the service {name:?} can see its checks' headers, \
-                 body and URL; keep credentials out of them"
-            ));
-        }
         let body = body.to_string().into_bytes();
         client.fetch(&ApiRequest::put(&context, &path, body))?;
         output.print_line(&format!("Registered service: {name}"))?;
@@ -191,16 +185,6 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
         }
     }
     Ok(())
-}
-
-fn has_check_with_possible_secret(service: &Value) -> bool {
-    let checks = service.get("Checks").and_then(Value::as_array).into_iter().flatten();
-    checks.chain(service.get("Check")).any(|check| {
-        let text = |name| check.get(name).and_then(Value::as_str).unwrap_or_default();
-        check.get("Header").and_then(Value::as_object).is_some_and(|it| !it.is_empty())
-            || !text("Body").is_empty()
-            || text("HTTP").contains(['@', '?'])
-    })
 }
 
 fn external_path(node: &str) -> String {

@@ -4,13 +4,11 @@
 //! A server computes the summary. Only `-all`, `-format json`, and a server that cannot compute it
 //! make the command download the catalog. All reads are stale, so that they work without a leader.
 
-use std::time::UNIX_EPOCH;
-
 use clap::Args;
 use lictor_base::model::failover::{FailoverReport, FailoverRole};
 use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, ProblemKind};
-use lictor_base::model::time::{Now, PastTime};
+use lictor_base::model::time::PastTime;
 
 use crate::api::agent::AgentSelf;
 use crate::arguments::too_many_args_error;
@@ -28,6 +26,7 @@ use crate::error::CliError;
 use crate::output::color::Palette;
 use crate::output::table::OutputFormat;
 use crate::output::{Output, terminal};
+use crate::period;
 
 mod fetch;
 
@@ -53,7 +52,7 @@ pub(crate) struct Flags {
     all: bool,
     /// Shows the changes since this time instead of the current state: a duration before now, such
     /// as `8h` or `7d`, a date, or an RFC 3339 time
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", value_parser = period::parse_since)]
     since: Option<PastTime>,
     /// Prints a summary line first, and exits with 0, 1 or 2 like a Nagios plugin
     #[arg(long)]
@@ -83,8 +82,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         if flags.check {
             return Err(CliError::message("-since cannot be combined with -check"));
         }
-        let now = Now::default().after(UNIX_EPOCH.elapsed().unwrap_or_default());
-        let span = since.to_period(now);
+        let span = since.to_period(period::now());
         let client = open_client(flags, output)?;
         return match flags.operands.first() {
             Some(name) => timeline::print_service_history(&client, name, span, flags, output),

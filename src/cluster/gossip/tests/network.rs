@@ -222,6 +222,7 @@ impl GossipNetwork {
             },
             datacenter: Datacenter::new("dc1").unwrap(),
             allowed_networks: Vec::new(),
+            join_refusal: None,
             timing: self.timing.clone(),
             member_file: None,
             has_coordinates: true,

@@ -69,6 +69,7 @@ fn pool_options(
         },
         datacenter: Datacenter::new(datacenter).unwrap(),
         allowed_networks: Vec::new(),
+        join_refusal: None,
         timing: GossipTiming::default(),
         member_file: None,
         has_coordinates: true,

@@ -18,7 +18,10 @@ use std::time::Duration;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_base::model::report::audit::{AuditGap, AuditQuery, AuditReport, GapCause};
+use lictor_base::model::report::audit::{
+    AuditGap, AuditKind, AuditQuery, AuditReport, AuditResult, AuditedChange, Credential, GapCause,
+    Requester,
+};
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::spawn_blocking;
 use lictor_config::Config;
@@ -193,6 +196,34 @@ impl ClusterDiagnostics {
         let gaps = unanswered.iter().map(|it| AuditGap::new(it, GapCause::Unanswered, now));
         let missing = AuditReport { gaps: gaps.collect(), ..AuditReport::default() };
         (AuditReport::merge(all.into_iter().map(|it| it.0).chain([missing])), is_filtered)
+    }
+
+    /// Has another server record that `caller` makes this one leave, because this server's own
+    /// records leave with it.
+    pub(crate) async fn hand_over_leave(&self, tokens: &dyn TokenResolver, caller: &Principal) {
+        if self.audit.is_some() {
+            let secret = tokens.token_secret_for_principal(caller);
+            let remote = secret.map_or(RemotePrincipal::Anonymous, RemotePrincipal::Token);
+            self.report_to_any_server(&DiagnosticsRequest::Leave(self.node.clone(), remote)).await;
+        }
+    }
+
+    pub(super) async fn record_leave(
+        &self,
+        tokens: &dyn TokenResolver,
+        server: NodeName,
+        caller: &Principal,
+    ) -> Result<(), RpcError> {
+        authorize(tokens, caller, |acl| acl.can_write_agent(&server)).await?;
+        let is_peer = self.proposer.cluster_status().peers.iter().any(|it| it.node == server);
+        let Some(log) = self.audit.as_ref().filter(|_| is_peer) else {
+            return Err(RpcError::Refused("this server does not record the leave".to_owned()));
+        };
+        let credential = Credential::CallerToken;
+        let requester = Requester { agent: Some(server), address: None, credential };
+        let change = AuditedChange::new(AuditKind::Server, "leave the cluster", "");
+        log.auditor.record_request(requester, caller, change, AuditResult::Ok);
+        Ok(())
     }
 
     /// Every agent can call this, so each server checks the token itself.

@@ -169,6 +169,9 @@ async fn missing_servers_and_periods_are_named() {
     cluster.servers.server(3).unwrap().handle.put("/v1/agent/leave", &json!(null)).await;
     wait(20).await;
     causes(&[("n3", GapCause::Removed)]).await;
+    let records = read(&cluster.agent(1), "kind=server").await.records;
+    let leaves = records.iter().filter(|it| it.change.action == "leave the cluster");
+    assert_eq!(leaves.map(|it| it.agent.as_ref().unwrap().as_str()).collect::<Vec<_>>(), ["n3"]);
 }
 
 #[tokio::test(start_paused = true)]

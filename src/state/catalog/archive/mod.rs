@@ -69,6 +69,9 @@ pub struct ArchiveMeta {
     /// backups of 0.19.0 and earlier.
     #[serde(rename = "LictorClusterID", default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<u64>,
+    /// Whether the server that took the snapshot had ACLs that deny by default.
+    #[serde(rename = "LictorDeniesByDefault", default, skip_serializing_if = "std::ops::Not::not")]
+    pub denies_by_default: bool,
     /// Only a backup has this field. Consul and older versions ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoverySettings>,
@@ -119,6 +122,7 @@ impl ArchiveMeta {
             configuration_index: 1,
             size: 0,
             cluster: None,
+            denies_by_default: false,
             recovery: None,
         }
     }

@@ -26,19 +26,24 @@ pub struct TokenRestoreOptions {
 }
 
 impl Catalog {
-    /// Edits the tokens of this backup before it replaces `live`. Returns the omitted tokens, which
-    /// somebody has deleted in `live`. `new_id` supplies the IDs for copies of policies.
+    /// Edits the tokens of this backup before it replaces `live`. Returns its tokens that somebody
+    /// has deleted in `live`, which are omitted unless they are to be revived. `new_id` supplies the
+    /// IDs for copies of policies.
     pub fn prepare_tokens_for_restore(
         &mut self,
         live: &Self,
         options: TokenRestoreOptions,
         new_id: &dyn Fn() -> UuidText,
     ) -> Vec<Arc<AclToken>> {
-        let omitted = if options.revives_tokens {
-            Vec::new()
-        } else {
-            self.omit_deleted_tokens(live, options.is_own_backup)
-        };
+        let deleted = self.find_deleted_tokens(live, options.is_own_backup);
+        if !options.revives_tokens {
+            let removal =
+                TokenRemoval { revision: live.tables.applied, cause: RemovalCause::Deletion };
+            for token in &deleted {
+                self.remove_acl_token(&token.accessor);
+                self.revocations.put(SecretHash::from_secret(token.secret.as_str()), removal);
+            }
+        }
         for (secret, accessor) in &live.acl.secrets {
             let Some(token) = live.acl.tokens.get(accessor) else { continue };
             // The leader does not create an initial management token again, so it must survive the
@@ -49,7 +54,7 @@ impl Catalog {
                 self.retain_rights(live, token, new_id);
             }
         }
-        omitted
+        deleted
     }
 
     /// Continues the records of `live` in this catalog, which has just replaced it.
@@ -86,28 +91,20 @@ impl Catalog {
         self.revocations.trim();
     }
 
-    fn omit_deleted_tokens(&mut self, live: &Self, is_own_backup: bool) -> Vec<Arc<AclToken>> {
+    fn find_deleted_tokens(&self, live: &Self, is_own_backup: bool) -> Vec<Arc<AclToken>> {
         // A cluster whose disks were rolled back has never had the newest tokens of its own backup.
         let was_live = is_own_backup && self.tables.applied <= live.tables.applied;
-        let removal = TokenRemoval { revision: live.tables.applied, cause: RemovalCause::Deletion };
-        let mut omitted = Vec::new();
-        for (secret, accessor) in self.acl.secrets.clone() {
-            let is_deleted = match live.revocations.cause(secret) {
-                Some(cause) => cause == RemovalCause::Deletion,
-                None => was_live && live.acl_token_by_secret(secret).is_none(),
-            };
-            let Some(token) = self.acl.tokens.get(&accessor).cloned() else { continue };
-            // An expired token grants nothing, and a restore never undoes a machine's removal.
-            if is_deleted
-                && !token.is_expired(live.tables.clock)
-                && self.pki.machine_by_accessor(&accessor).is_none()
-            {
-                self.remove_acl_token(&accessor);
-                self.revocations.put(secret, removal);
-                omitted.push(token);
-            }
-        }
-        omitted
+        let is_deleted = |secret: SecretHash| match live.revocations.cause(secret) {
+            Some(cause) => cause == RemovalCause::Deletion,
+            None => was_live && live.acl_token_by_secret(secret).is_none(),
+        };
+        let deleted = self.acl.secrets.iter().filter(|(secret, _)| is_deleted(**secret));
+        // An expired token grants nothing, and a restore never undoes a machine's removal.
+        deleted
+            .filter_map(|(_, accessor)| self.acl.tokens.get(accessor).cloned())
+            .filter(|token| !token.is_expired(live.tables.clock))
+            .filter(|token| self.pki.machine_by_accessor(&token.accessor).is_none())
+            .collect()
     }
 
     /// Gives the secret of `token` the rights that it has in `live`, without changing the rights of

@@ -27,7 +27,7 @@ fn deleted_token_stays_deleted_until_it_is_revived() {
             assert_eq!(tokens(&live), [2]);
         }
         let reviving = TokenRestoreOptions { revives_tokens: true, ..options };
-        assert!(restore(&mut live, &backup, reviving).is_empty());
+        assert_eq!(restore(&mut live, &backup, reviving), [1]);
         assert!(restore(&mut live, &backup, options).is_empty());
         assert_eq!(tokens(&live), [1, 2]);
     }
@@ -146,14 +146,14 @@ fn caller_keeps_its_rights_and_other_tokens_get_those_of_the_backup() {
     }
 }
 
-/// Returns the numbers of the omitted tokens.
+/// Returns the numbers of the backup's tokens that were deleted.
 fn restore(live: &mut Catalog, backup: &Catalog, options: TokenRestoreOptions) -> Vec<usize> {
     let mut backup = backup.clone();
-    let omitted = backup.prepare_tokens_for_restore(live, options, &|| id(9));
+    let deleted = backup.prepare_tokens_for_restore(live, options, &|| id(9));
     for command in backup.plan_restore("r", None, options.revives_tokens).unwrap() {
         apply_and_audit(live, &command);
     }
-    numbers(&omitted)
+    numbers(&deleted)
 }
 
 fn recording_catalog(numbers: &[usize]) -> Catalog {
