@@ -35,6 +35,8 @@
 //! | DNS over TLS, HTTPS and QUIC | `server/dns/stream`, `server/http/https.rs` |
 //! | writing a key | `api/endpoint/kv.rs` handles the request; `state/catalog/apply/kv.rs` changes the catalog |
 //! | authorizing a write | `state/catalog/authorize` has the rules; `cluster/raft/node/gate.rs` applies them on the leader; `agent/task/authorize.rs` checks changes to an agent's own definitions |
+//! | deleted tokens | `state/catalog/revocation` records them and edits a restore; `server/leader/initial_token.rs` creates the initial token once |
+//! | the ACL settings in effect | `server/tokens/settings.rs` selects them; `server/tokens/follower.rs` follows the servers; `server/tokens/deny_record.rs` guards a server's start |
 //! | blocking queries | `api/read/blocking.rs`, `state/publish/wait` |
 //! | running health checks | `agent/schedule`, `agent/probe` |
 //! | sending check results to the catalog | `agent/sync` computes the difference; `agent/sync/propose.rs` proposes it |

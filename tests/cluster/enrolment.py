@@ -247,8 +247,7 @@ class Production(ClusterTest):
         gossip_key = re.search(r"\S{43}=", self.admin("keyring -list"))[0]
         for tls in "", own_ca:
             stranger.kill()
-            stranger.start(f"{AGENT} -encrypt {gossip_key} {tls}")
-            stranger.output(f"lictor join {self.first.address}")
+            stranger.start(f"{AGENT} -encrypt {gossip_key} {tls} -join {self.first.address}")
             commands = f"lictor kv get {client.name}", "lictor kv put stranger 1"
             self.assertNotIn(0, concurrently(lambda command: stranger.run(command, self.token).returncode, commands))
         self.assertNotIn(stranger.name, self.admin("catalog nodes"))

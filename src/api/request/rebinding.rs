@@ -19,7 +19,7 @@ use crate::{Api, HttpCaller};
 /// The host names that no stranger can own, besides addresses and single labels.
 #[derive(Clone, Debug, Default)]
 pub struct TrustedHosts {
-    /// Lowercase names without a final dot. `*.example.com` stands for all names below that domain.
+    /// Lowercase names without a final dot. `*.example.com` matches all names below that domain.
     pub patterns: Vec<String>,
 }
 

@@ -60,17 +60,20 @@ impl TokenGrants {
         self.expires.is_some_and(|expires| expires <= now)
     }
 
-    /// Builds the authorizer for these grants.
-    #[must_use]
-    pub fn build_authorizer(&self, settings: &RuleSettings) -> Authorizer {
-        // A management token allows everything, unless it has another policy too, which may contain
-        // a deny rule. So skip rule evaluation only if the token has no other policy.
-        let is_unrestricted = match self.policies.as_slice() {
+    /// Returns whether these grants allow everything. A management token does, unless it has another
+    /// policy too, which may contain a deny rule.
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        match self.policies.as_slice() {
             [] => self.is_management,
             [policy] => policy.is_global_management() && self.rules.is_empty(),
             _ => false,
-        };
-        if is_unrestricted {
+        }
+    }
+
+    /// Builds the authorizer for these grants.
+    #[must_use]
+    pub fn build_authorizer(&self, settings: &RuleSettings) -> Authorizer {
+        if self.is_unrestricted() {
             Authorizer::allow_all()
         } else {
             Authorizer::from_rules(self.build_rule_set(settings))

@@ -53,7 +53,7 @@ def listens(*place):
 
 class Addresses(PageTest):
     def test_consuls_addresses_open_what_they_name(self):
-        agent = self.example(f'acl {{ enabled = true tokens {{ master = "{MASTER}" }} }}')
+        agent = self.example(f'acl {{ enabled = true default_policy = "allow" tokens {{ master = "{MASTER}" }} }}')
         self.open("settings", "not logged in")
         self.browser.type("Token secret", MASTER + ENTER)
         self.browser.sees("You are logged in")

@@ -1,5 +1,5 @@
 //! Remembers which tokens were removed, so that neither a restore nor the leader revives a token
-//! that somebody has deleted.
+//! that was deleted.
 //!
 //! Invariants
 //! - No token that exists has a record of its removal.
@@ -79,7 +79,7 @@ impl RevocationRecords {
 }
 
 impl Catalog {
-    /// Returns whether the cluster remembers that somebody deleted the token with this secret.
+    /// Returns whether the cluster remembers the deletion of the token with this secret.
     #[must_use]
     pub fn is_token_deleted(&self, secret: SecretHash) -> bool {
         self.revocations.cause(secret) == Some(RemovalCause::Deletion)

@@ -26,8 +26,8 @@ pub struct TokenRestoreOptions {
 }
 
 impl Catalog {
-    /// Edits the tokens of this backup before it replaces `live`. Returns its tokens that somebody
-    /// has deleted in `live`, which are omitted unless they are to be revived. `new_id` supplies the
+    /// Edits the tokens of this backup before it replaces `live`. Returns its tokens that were
+    /// deleted in `live`, which are omitted unless they are to be revived. `new_id` supplies the
     /// IDs for copies of policies.
     pub fn prepare_tokens_for_restore(
         &mut self,
@@ -167,11 +167,13 @@ impl Catalog {
 }
 
 fn has_same_rights(one: &TokenGrants, other: &TokenGrants) -> bool {
-    one.is_management == other.is_management
-        && one.expires == other.expires
+    // Consul's management tokens also have the legacy type, and lictor's only the policy.
+    let are_unrestricted = one.is_unrestricted() && other.is_unrestricted();
+    let are_rules_equal = one.is_management == other.is_management
         && one.rules == other.rules
         && one.policies.len() == other.policies.len()
-        && one.policies.iter().zip(&other.policies).all(|(one, other)| has_same_rules(one, other))
+        && one.policies.iter().zip(&other.policies).all(|(one, other)| has_same_rules(one, other));
+    one.expires == other.expires && (are_unrestricted || are_rules_equal)
 }
 
 fn has_same_rules(one: &AclPolicy, other: &AclPolicy) -> bool {
