@@ -121,3 +121,28 @@ fn holds_of_earlier_versions_migrate() {
         assert_eq!(roles.collect::<Vec<_>>(), ["held", "held", "serving", "maintenance"]);
     }
 }
+
+/// Version 0.19.0 has created the initial management token `root`, saved a backup, and then deleted
+/// the token `LEAKED`. It kept no record of either.
+#[test]
+fn tokens_of_earlier_versions_stay_deleted() {
+    const LEAKED: &str = "11111111-0000-0000-0000-000000000002";
+    const SPARE: &str = "22222222-0000-0000-0000-000000000002";
+    let format = Path::new("tests/formats/1-tokens");
+    let dir = unpack_data_dir(format);
+    let acl = r#"acl { enabled = true default_policy = "deny" tokens { master = "root" } }"#;
+    let start = || TestAgent::server(&dir.path().join("data")).args(["-hcl", acl]).start();
+    let agent = start();
+    let root = get_json(&agent, "/v1/acl/token/self?token=root");
+    let id = root["AccessorID"].as_str().unwrap();
+    agent.http_ok("DELETE", &format!("/v1/acl/token/{id}?token={SPARE}"), "");
+    let backup = fs::read(format.join("state.snap")).unwrap();
+    for _ in 0..2 {
+        assert_eq!(agent.http("PUT", &format!("/v1/snapshot?token={SPARE}"), &backup).0, 200);
+    }
+    agent.kill();
+    let agent = start();
+    agent.wait_for_line("was deleted, and is not created again");
+    let read = |secret| agent.http("GET", &format!("/v1/kv/plain?token={secret}"), b"").0;
+    assert_eq!(["root", LEAKED, SPARE].map(read), [403, 403, 200]);
+}

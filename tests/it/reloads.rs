@@ -366,6 +366,7 @@ macro_rules! with_tls {
 
 /// Sample values for the settings that need a specific format.
 const SAMPLE_VALUES: &[(&str, &str)] = &[
+    ("http_config.allowed_hosts", "[\"api.example\"]"),
     ("ca_file", pem!("consul-agent-ca.pem")),
     ("dns_config.prefer", "{ a = \"node\" }"),
     ("dns_config.fail_open", "{ a = 0 }"),
