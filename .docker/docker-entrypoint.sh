@@ -7,7 +7,7 @@ data_dir=${CONSUL_DATA_DIR:-/consul/data}
 config_dir=${CONSUL_CONFIG_DIR:-/consul/config}
 
 main() {
-  [ -z "${LICTOR_ARG_COUNT-}" ] || exec_saved_command
+  [ -z "${LICTOR_ARG_COUNT-}" ] || exec_saved_command "$LICTOR_ARG_COUNT"
   is_lictor_command "$@" || exec_with_init "$@"
 
   if [ "$(id -u)" = 0 ] && [ -z "${CONSUL_DISABLE_PERM_MGMT+set}" ]; then
@@ -52,9 +52,11 @@ exec_with_init() {
   exec tini -- "$0"
 }
 
-# Runs the command that `exec_with_init` has saved, without the variables that hold it.
+# Runs the command of COUNT words that `exec_with_init` has saved, without the variables that hold it.
 exec_saved_command() {
-  while [ $# -lt "$LICTOR_ARG_COUNT" ]; do
+  count=$1
+  set --
+  while [ $# -lt "$count" ]; do
     name=LICTOR_ARG_$(($# + 1))
     eval "set -- \"\$@\" \"\$$name\""
     unset "$name"
