@@ -390,7 +390,7 @@ impl Agent {
     /// fails, or if the agent has already stopped syncing.
     pub async fn leave(&self, may_return: bool) -> Result<(), AgentError> {
         let (done, reply) = oneshot::channel();
-        // The source tells the history that the agent has left, and was not deregistered.
+        // With this source, the history shows a graceful leave instead of a deregistration.
         let author = Author { source: ChangeSource::Agent, ..self.author.clone() };
         let request = LeaveRequest { may_return, author, done };
         self.leave.send(request).await.map_err(|_| shutting_down_error())?;

@@ -188,7 +188,7 @@ async fn flood_of_management_tokens_displaces_no_earlier_one() {
     assert!(report.gaps.iter().any(|it| it.cause == GapCause::Dropped));
 }
 
-/// Returns a line for each record, with the author that its agent has stated.
+/// Returns a line for each record, with the author that the forwarding agent reported.
 async fn list_changes(agent: &AgentHandle, query: &str) -> String {
     let lines = read(agent, query).await.records.into_iter().map(|record| {
         let author = record.stated_author.map(|it| match it.caller {
