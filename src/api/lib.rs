@@ -98,12 +98,13 @@ use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadOutcome, UiSettin
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
 use lictor_state::audit::Auditor;
-use lictor_state::catalog::archive::RecoverySettings;
+use lictor_state::catalog::archive::{ArchiveMeta, RecoverySettings};
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::catalog::severity::OutageHistory;
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{ProposeFuture, Proposer};
 use lictor_state::publish::ViewReader;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -175,6 +176,15 @@ pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
     /// Returns what a backup needs besides the catalog. `None` on a client agent.
     fn recovery_settings(&self) -> Option<RecoverySettings> {
         None
+    }
+    /// Returns the IDs of this cluster and of those that it was recovered from.
+    fn own_cluster_ids(&self) -> Vec<u64> {
+        Vec::new()
+    }
+    /// Makes the leader save its state as a snapshot with the cluster's description from `meta`.
+    /// Returns `None` if the leader has no data directory.
+    fn save_undo_file(&self, _meta: ArchiveMeta) -> BackendFuture<'_, Option<UndoFile>> {
+        Box::pin(async { Ok(None) })
     }
     /// Fires a user event on all agents, including this one.
     fn fire_event(&self, event: UserEvent) -> BackendFuture<'_>;
@@ -269,6 +279,14 @@ pub enum OutlineSource {
     Running,
     /// The configuration that a reload would read now.
     Files,
+}
+
+/// The snapshot that a server has saved before a restore.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct UndoFile {
+    pub server: NodeName,
+    /// The absolute path on that server.
+    pub path: String,
 }
 
 /// Selects the result of a reload.

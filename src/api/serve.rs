@@ -39,6 +39,7 @@ use crate::request::params::{QueryParams, decode_percent_lossy};
 use crate::request::principal::{has_token, path_ignores_invalid_token, principal_from_head};
 use crate::request::rate::{RateClass, RequestLimiter, check_route_rate};
 use crate::request::rebinding::TrustedHosts;
+use crate::request::tenancy::require_default_tenant;
 use crate::request::{cross_site, unread_body};
 use crate::response::chunked::{ChunkedList, produce_chunks_on_read_pool};
 use crate::response::{DEFAULT_ACL_POLICY, budget, gzip, translate};
@@ -202,6 +203,9 @@ fn forward_or_call_handler(
     let Some(endpoint) = route.methods.endpoint_for(&head.method) else {
         return immediate(route.methods.options_or_405_response(&head.method));
     };
+    if let Err(error) = require_default_tenant(head) {
+        return immediate(error.into_response());
+    }
     if has_revoked_token_in_outage(api, route, head) {
         return immediate(ApiError::Token(TokenError::Unknown).into_response());
     }

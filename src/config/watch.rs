@@ -57,9 +57,15 @@ fn parse_watch(object: &ConfigValue) -> Result<WatchDefinition, String> {
         )?,
         other => return Err(format!("`handler_type` must be `script` or `http`, not `{other}`")),
     };
-    let (token, timeout) =
-        (text("token").unwrap_or_default(), read_timeout(object).unwrap_or(timeout));
-    Ok(WatchDefinition { name: watch_name(object), query, token, handler, timeout })
+    Ok(WatchDefinition {
+        name: watch_name(object),
+        // An event is a command, which a handler may have carried out before it failed.
+        retries_handler: read::get_bool(object, "retry") != Some(false) && !query.is_for_events(),
+        query,
+        token: read::get_str(object, "token").trim().to_owned(),
+        handler,
+        timeout: read_timeout(object).unwrap_or(timeout),
+    })
 }
 
 fn parse_script_handler(object: &ConfigValue) -> Result<WatchHandler, String> {
@@ -126,6 +132,7 @@ pub(crate) static WATCH_SCHEMA: Schema = Schema {
         supported_key("handler_type", SchemaType::Text),
         supported_key("http_handler_config", SchemaType::Any),
         supported_key("timeout", SchemaType::Duration),
+        supported_key("retry", SchemaType::Bool),
         supported_key("filter", SchemaType::Text),
         discarded_key("namespace", reason::TENANCY),
         discarded_key("partition", reason::TENANCY),

@@ -11,6 +11,7 @@ use lictor_api::relay::{DatacenterDirectory, Relay};
 use lictor_api::{
     AgentBackend, AgentReport, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
     KeyringFuture, LogSubscription, MetricsSnapshot, MetricsWindow, OutlineSource, ReloadReport,
+    UndoFile,
 };
 use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::cluster::event::UserEvent;
@@ -28,7 +29,7 @@ use lictor_base::model::time::Now;
 use lictor_base::platform::host;
 use lictor_config::{ConfigOutline, LogLevel, ReloadOutcome, SeedAddress};
 use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
-use lictor_state::catalog::archive::RecoverySettings;
+use lictor_state::catalog::archive::{ArchiveMeta, RecoverySettings};
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::catalog::severity::OutageHistory;
 use lictor_state::cluster::Proposer;
@@ -54,6 +55,7 @@ use crate::telemetry::gauges::collect_metrics;
 use crate::telemetry::metrics::MetricsRecorder;
 use crate::telemetry::monitor::LogMonitors;
 use crate::telemetry::statistics::{AgentStats, StatsCollector, StatsSection};
+use crate::undo_files::UndoFiles;
 use crate::watches::FailedWatches;
 
 /// A request to the agent's main loop, such as a reload or a shutdown.
@@ -98,6 +100,8 @@ pub(crate) struct RunningAgentHandle {
     pub(crate) proposer: Arc<dyn Proposer>,
     pub(crate) agent: Agent,
     pub(crate) diagnostics: Arc<ClusterDiagnostics>,
+    /// `None` on a client agent.
+    pub(crate) undo_files: Option<Arc<UndoFiles>>,
     pub(crate) problems: Arc<ProblemExchange>,
     pub(crate) tokens: Arc<dyn TokenResolver>,
     /// Clients that stream the log over HTTP.
@@ -278,6 +282,18 @@ impl AgentBackend for RunningAgentHandle {
             datacenter: self.datacenter.clone(),
             domain: self.domain.clone(),
             gossip_keys: self.members.keys(),
+        })
+    }
+
+    fn own_cluster_ids(&self) -> Vec<u64> {
+        let ClusterRole::Server(bootstrap) = &self.role else { return Vec::new() };
+        bootstrap.own_cluster_ids()
+    }
+
+    fn save_undo_file(&self, meta: ArchiveMeta) -> BackendFuture<'_, Option<UndoFile>> {
+        Box::pin(async move {
+            let files = self.undo_files.as_ref().ok_or("this is a client agent")?;
+            files.save_at_leader(meta).await
         })
     }
 

@@ -40,6 +40,7 @@ use crate::start::settings::{self, AgentIdentity};
 use crate::tokens::{
     AclFollower, AgentTokenStore, CatalogTokenResolver, DenyRecord, SecondaryTokenResolver,
 };
+use crate::undo_files::UndoFiles;
 use crate::{ServerError, clock};
 
 /// The handles through which the agent's components use the catalog. Clones share the same state.
@@ -57,6 +58,8 @@ pub(crate) struct CatalogAccess {
     /// Resolves the tokens of requests.
     pub(crate) resolver: Arc<dyn TokenResolver>,
     pub(crate) diagnostics: Arc<ClusterDiagnostics>,
+    /// `None` on a client agent.
+    pub(crate) undo_files: Option<Arc<UndoFiles>>,
     pub(crate) problems: ProblemList,
     /// Opens connections to servers.
     pub(crate) dialer: TcpDialer,
@@ -143,6 +146,12 @@ impl CatalogAccess {
             raft.audit_commands(&auditor);
         }
         Ok(Self {
+            undo_files: Some(UndoFiles::new(
+                config,
+                &identity.node,
+                (&raft, &reader),
+                &rpc.transport,
+            )),
             reader,
             proposer,
             backend: CatalogBackend::Raft(raft),
@@ -226,6 +235,7 @@ impl CatalogAccess {
             proposer,
             backend,
             datacenters: None,
+            undo_files: None,
             primary_cache,
             tokens,
             resolver,

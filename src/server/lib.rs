@@ -17,6 +17,7 @@
 //! | [`mod@cluster`] | gossip pools, RPC and cluster membership |
 //! | [`mod@enrolment`] | obtains, renews and issues certificates of the cluster CA |
 //! | [`mod@recovery`] | creates a data directory from a backup |
+//! | [`mod@undo_files`] | saves the state that a restore replaces |
 //! | [`mod@tokens`] | resolves ACL tokens to permissions |
 //! | [`leader`] | the tasks of the leader, such as expiring sessions and handling failed members |
 //! | [`kubernetes`] | registers the Services of Kubernetes clusters |
@@ -74,6 +75,8 @@ mod certificates;
 mod enrolment;
 
 mod recovery;
+
+mod undo_files;
 
 #[cfg(test)]
 mod fixture;

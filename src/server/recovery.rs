@@ -20,7 +20,7 @@ use lictor_base::model::service::CONSUL_SERVICE;
 use lictor_cluster::raft::{self, DataDir, RaftOptions};
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::archive::{Archive, ArchiveMeta, RecoverySettings};
-use lictor_state::catalog::command::Deregistration;
+use lictor_state::catalog::command::{Deregistration, RestoreSettings};
 use lictor_state::catalog::{Catalog, Command, Reply};
 use lictor_state::cluster::{NullTransport, Proposer as _};
 use lictor_state::publish::view_channel;
@@ -111,7 +111,7 @@ pub(crate) fn read_recovered_cluster_id(data_dir: &Path) -> Option<u64> {
 
 /// Returns the commands that restore `catalog`, and take the lost servers' nodes out of DNS.
 fn plan_commands(catalog: &Catalog) -> io::Result<Vec<Command>> {
-    let mut commands = catalog.plan_restore("recovery", None, false)?;
+    let mut commands = catalog.plan_restore("recovery", RestoreSettings::default())?;
     for entry in catalog.nodes() {
         if entry.services.get(CONSUL_SERVICE).is_some_and(|service| service.is_leader_managed()) {
             commands.push(Command::Deregister(Deregistration::of_node(entry.node.name.clone())));

@@ -1,5 +1,5 @@
 //! Runs the configured watches. Each one queries the agent's API in-process and runs its handler on
-//! every change.
+//! every change. A handler that fails is repeated a few times, unless newer data arrives first.
 
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
@@ -13,18 +13,21 @@ use lictor_agent::WatchHandlerRunner;
 use lictor_api::HttpCaller;
 use lictor_api::router::HttpService;
 use lictor_base::model::config::watch::{WatchDefinition, WatchProgress};
-use lictor_base::model::http::{PREFIX_DENIED_HEADER, PREFIX_DENIED_MESSAGE};
+use lictor_base::model::http::{
+    AclMarks, FILTERED_HEADER, LIST_DENIED_MESSAGE, PREFIX_DENIED_HEADER, PREFIX_DENIED_MESSAGE,
+};
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::report::problem_watch::{
     POLL_INTERVAL, POLL_TIMEOUT, build_failure_overview,
 };
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::TaskGroup;
+use lictor_base::util::backoff::Backoff;
 use lictor_base::util::lock::lock;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 pub(crate) struct WatchSet {
@@ -96,23 +99,61 @@ impl WatchSet {
     }
 }
 
+#[derive(Default)]
+struct QueryState {
+    progress: WatchProgress,
+    /// Whether the last response was for a key prefix that the token may not read entirely.
+    is_denied: bool,
+    is_failing: bool,
+}
+
+/// The input of a handler.
+#[derive(Clone)]
+struct Update {
+    index: u64,
+    body: String,
+}
+
+/// The last run of a handler, if it failed.
+struct FailedRun {
+    update: Update,
+    /// The number of earlier runs with this update.
+    retries: u32,
+    /// `None` if the handler runs again only at the next change.
+    retry_at: Option<Instant>,
+    /// The watch's entry in [`FailedWatches`].
+    _notice: Arc<str>,
+}
+
 impl WatchRunner {
     /// Runs a watch until `stop` is cancelled. A running handler is allowed to finish, since it may
     /// itself have requested the reload that removed the watch.
     async fn run(self: Arc<Self>, watch: WatchDefinition, stop: CancellationToken) {
-        let (mut progress, mut is_failing) = (WatchProgress::default(), false);
-        let (mut is_denied, mut _failure) = (false, None);
-        while let Some(answer) =
-            stop.run_until_cancelled(self.fetch_next(&watch, &progress, &mut is_denied)).await
-        {
-            let was_failing = std::mem::replace(&mut is_failing, answer.is_err());
+        let mut query = QueryState::default();
+        let mut failed: Option<FailedRun> = None;
+        loop {
+            let (update, retries) = tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                update = self.wait_for_update(&watch, &mut query) => (update, 0),
+                retry = wait_for_retry(failed.as_ref()) => retry,
+            };
+            failed = self.deliver(&watch, update, retries).await;
+        }
+    }
+
+    /// Repeats the query until its result has changed.
+    async fn wait_for_update(&self, watch: &WatchDefinition, state: &mut QueryState) -> Update {
+        let QueryState { progress, is_denied, is_failing } = state;
+        loop {
+            let answer = self.fetch_next(watch, progress, is_denied).await;
+            let was_failing = std::mem::replace(is_failing, answer.is_err());
             match answer {
                 Ok((index, value)) => {
-                    if let Some(update) =
+                    if let Some(data) =
                         progress.advance_and_extract_changes(&watch.query, index, value)
                     {
-                        let is_ok = self.run_handler(&watch, index, &format!("{update}\n")).await;
-                        _failure = (!is_ok).then(|| self.failed.insert(&watch.name));
+                        return Update { index, body: format!("{data}\n") };
                     }
                 }
                 Err(error) => {
@@ -124,6 +165,25 @@ impl WatchRunner {
                 }
             }
         }
+    }
+
+    /// Runs the handler, which has been repeated `retries` times for this update. Returns `None` if
+    /// it succeeds.
+    async fn deliver(
+        &self,
+        watch: &WatchDefinition,
+        update: Update,
+        retries: u32,
+    ) -> Option<FailedRun> {
+        let started = Instant::now();
+        if self.run_handler(watch, update.index, &update.body).await {
+            return None;
+        }
+        // A handler that has timed out would probably hang again, and delay newer data.
+        let has_timed_out = started.elapsed() >= watch.timeout;
+        let is_repeated = watch.retries_handler && !has_timed_out && retries < HANDLER_RETRIES_MAX;
+        let retry_at = is_repeated.then(|| Instant::now() + HANDLER_BACKOFF.peek(retries));
+        Some(FailedRun { update, retries, retry_at, _notice: self.failed.insert(&watch.name) })
     }
 
     async fn fetch_next(
@@ -168,14 +228,21 @@ impl WatchRunner {
             to_bytes(body, CLIENT_BODY_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let index =
             head.headers.get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
-        let was_denied =
-            std::mem::replace(is_denied, head.headers.contains_key(PREFIX_DENIED_HEADER));
+        let marks = AclMarks {
+            is_prefix_denied: head.headers.contains_key(PREFIX_DENIED_HEADER),
+            is_filtered: head.headers.contains_key(FILTERED_HEADER),
+            has_token: !watch.token.is_empty(),
+        };
+        let was_denied = std::mem::replace(is_denied, marks.is_prefix_denied);
         if *is_denied && !was_denied {
             tracing::warn!(watch = watch.name, "{PREFIX_DENIED_MESSAGE}");
         }
         match (head.status, index) {
             (StatusCode::OK, Some(index)) => {
                 Ok((index, serde_json::from_slice(&body).map_err(|error| error.to_string())?))
+            }
+            (StatusCode::NOT_FOUND, Some(_)) if marks.may_hide_keys() => {
+                Err(LIST_DENIED_MESSAGE.to_owned())
             }
             (StatusCode::NOT_FOUND, Some(index)) => Ok((index, Value::Null)),
             (status, _) => Err(format!("{status}: {}", String::from_utf8_lossy(&body))),
@@ -204,7 +271,20 @@ impl WatchRunner {
     }
 }
 
+/// Waits until a failed run is to be repeated, and returns its update and its new number of retries.
+async fn wait_for_retry(failed: Option<&FailedRun>) -> (Update, u32) {
+    let Some(FailedRun { update, retries, retry_at: Some(time), .. }) = failed else {
+        return std::future::pending().await;
+    };
+    sleep_until(*time).await;
+    (update.clone(), retries + 1)
+}
+
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+const HANDLER_RETRIES_MAX: u32 = 5;
+
+const HANDLER_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));
 
 /// A warning is logged if a handler runs longer than this.
 const SLOW_HANDLER_THRESHOLD: Duration = Duration::from_secs(15);

@@ -53,6 +53,8 @@ fn remove_agent_version(value: &mut Value) {
             }
             // This field is derived, and was added in version 0.16.0.
             fields.remove("Cause");
+            // The command that ends a maintenance is advice for today's CLI, and is not stored.
+            fields.remove("Command");
             fields.values_mut().for_each(remove_agent_version);
         }
         _ => {}

@@ -265,6 +265,7 @@ fn file_limits() -> Vec<(&'static str, String)> {
             "snapshot to restore, compressed or uncompressed",
             format_bytes(to_usize(max::SNAPSHOT_STATE_BYTES_MAX)),
         ),
+        ("states kept to undo restores", format_count(max::UNDO_FILES_MAX)),
         ("concurrent snapshots", format_count(max::SNAPSHOTS_RUNNING_MAX)),
         ("snapshot timeout per 64 KiB", format_time(max::SNAPSHOT_CHUNK_TIMEOUT)),
         ("snapshot upload timeout", format_time(max::SNAPSHOT_BODY_TIMEOUT)),

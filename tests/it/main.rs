@@ -32,6 +32,8 @@ mod transcript;
 
 mod cli;
 
+mod slips;
+
 mod limits_page;
 mod manual;
 
@@ -56,6 +58,8 @@ mod durability;
 
 mod snapshot;
 
+mod restore_safeguards;
+
 mod connections;
 
 mod raft_threads;
@@ -66,6 +70,8 @@ mod open_files;
 mod sessions;
 
 mod exec;
+
+mod watches;
 
 mod cluster;
 

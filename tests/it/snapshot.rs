@@ -72,7 +72,8 @@ fn save_snapshot(agent: &TestAgent) -> Vec<u8> {
 
 fn restore_snapshot(agent: &TestAgent, snapshot: &[u8]) {
     let (status, body) = agent.http("PUT", "/v1/snapshot", snapshot);
-    assert_eq!((status, &*String::from_utf8_lossy(&body)), (200, ""));
+    let body = String::from_utf8_lossy(&body);
+    assert!(status == 200 && !body.contains("Left out"), "{status}: {body}");
 }
 
 #[test]

@@ -95,11 +95,19 @@ async fn build_drain_report(
     for instance in view.instances_of(&target) {
         is_healthy &= criteria.exclusion(instance).is_none() && !instance.is_moving();
         report.is_out &= instance.checks().any(|check| check.is_maintenance());
-        report.services.insert(instance.service.name.folded().to_owned());
+        let name = instance.service.name.folded();
+        report.services.insert(name.to_owned());
+        if is_serving(instance, criteria) {
+            report.serving.insert(name.to_owned());
+        }
     }
     for name in report.services.iter().filter(|name| *name != CONSUL_SERVICE) {
-        if view.service(name).is_some_and(|it| is_last_drained(it, criteria, is_drained)) {
+        let Some(service) = view.service(name) else { continue };
+        if is_last_drained(service, criteria, is_drained) {
             report.last_of.insert(name.clone());
+        }
+        if !service.instances.values().any(|it| is_serving(it, criteria)) {
+            report.unavailable.insert(name.clone());
         }
     }
     Ok(DrainReport {
@@ -107,6 +115,10 @@ async fn build_drain_report(
         is_healthy: Some(is_healthy),
         ..report
     })
+}
+
+fn is_serving(instance: &Instance, criteria: InstanceCriteria<'_>) -> bool {
+    criteria.exclusion(instance).is_none() && instance.has_usable_address()
 }
 
 /// Returns whether draining takes a service's last healthy instance out of DNS or, if the service
@@ -118,8 +130,7 @@ fn is_last_drained(
 ) -> bool {
     let all = || service.instances.values();
     let remaining = || all().filter(|it| !is_drained(it));
-    let is_healthy =
-        |it: &Arc<Instance>| criteria.exclusion(it).is_none() && it.has_usable_address();
+    let is_healthy = |it: &Arc<Instance>| is_serving(it, criteria);
     if all().any(is_healthy) {
         return !remaining().any(is_healthy);
     }

@@ -1,7 +1,9 @@
 //! Handles `/v1/catalog/failover`, which reports the roles of the instances of the services that use
-//! `failback = false`, and confirms them after a restore. Consul has no such endpoint.
+//! `failback = false`, releases their holds, and confirms them after a restore. Consul has no such
+//! endpoint.
 
 use axum::response::Response;
+use lictor_base::model::maintenance::{MaintenanceKind, MaintenanceTarget};
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::report::audit::AuditKind;
 use lictor_state::catalog::View;
@@ -9,6 +11,7 @@ use lictor_state::catalog::command::FailoverAction;
 use lictor_state::catalog::reply::Topic;
 
 use crate::Api;
+use crate::endpoint::maintenance::{end_and_await_checks, parse_explicit_target};
 use crate::error::ApiError;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
 use crate::read::scan::SharedCall;
@@ -22,9 +25,11 @@ use crate::router::{Routes, get, put};
 
 pub(crate) fn routes() -> Routes {
     let confirm = AuditedAction::proposed(AuditKind::Maintenance, "confirm a primary");
+    let release = AuditedAction::proposed(AuditKind::Maintenance, "release a hold");
     Routes::default()
         .route("/v1/catalog/failover", get(list_failovers))
         .route("/v1/catalog/failover/confirm", put(confirm_primary).audit(confirm))
+        .route("/v1/catalog/failover/release", put(release_hold).audit(release))
 }
 
 async fn list_failovers(api: Api, call: SharedCall) -> Result<Response, ApiError> {
@@ -58,6 +63,16 @@ async fn confirm_primary(api: Api, call: ApiCall) -> Result<Response, ApiError> 
         call.pretty,
         &(has_record && api.propose(&call, FailoverAction::Confirm(name).into()).await?),
     )
+}
+
+/// Responds with whether the instance had a hold. Its maintenance remains.
+async fn release_hold(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    let Ok(Some(target @ MaintenanceTarget::Instance(..))) = parse_explicit_target(&api, &call)
+    else {
+        call.require_local_datacenter(&api.options)?;
+        return Err(ApiError::invalid("Must provide ?node and ?service"));
+    };
+    json(call.pretty, &end_and_await_checks(&api, &call, &target, MaintenanceKind::Failover).await?)
 }
 
 fn parse_name(api: &Api, call: &ReadInputs) -> Result<Option<ServiceName>, ApiError> {

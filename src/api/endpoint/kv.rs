@@ -239,9 +239,9 @@ async fn put_kv(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiErro
 /// Deletes a key, or all keys under a prefix (`?recurse`).
 async fn delete_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
-    reject_conflicting_params(&call, &["recurse", "cas"])?;
     let path = call.path_suffix_bytes()?;
-    if call.params.has("recurse") {
+    if call.params.is_enabled("recurse") {
+        reject_conflicting_params(&call, &["recurse", "cas"])?;
         let prefix = KvPrefix::new(path);
         let deletion = TreeDeletion::prepare(&api, &call, &prefix);
         let response =

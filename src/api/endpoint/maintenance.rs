@@ -17,7 +17,8 @@ use lictor_base::model::time::parse_duration;
 use lictor_state::catalog::command::{MaintenanceEnd, MaintenanceStart};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::Instance;
-use lictor_state::catalog::{Command, Rejection, View};
+use lictor_state::catalog::{Command, CommandLevel, Rejection, View};
+use lictor_state::cluster::ReadConsistency;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::Api;
@@ -65,7 +66,7 @@ pub(super) fn parse_target(
 
 /// Returns `None` if the request names no target. An empty value is an error, so that an unset
 /// variable in a script does not select a whole node.
-fn parse_explicit_target(
+pub(super) fn parse_explicit_target(
     api: &Api,
     call: &ReadInputs,
 ) -> Result<Option<MaintenanceTarget>, ApiError> {
@@ -109,40 +110,83 @@ async fn start_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError
     json(call.pretty, &api.propose(&call, Command::MaintenanceStart(Box::new(start))).await?)
 }
 
-/// Responds with whether the target had a record or a hold.
+/// Responds with whether the target had a record. A failover hold remains.
 async fn end_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let target = parse_explicit_target(&api, &call)?.ok_or_else(missing_target)?;
-    // The flags prevent the rollback of a server, so set them only if they have an effect.
-    let view = || api.services.reader.load();
-    let end = MaintenanceEnd {
-        target: target.clone(),
-        only_if_expired: false,
-        awaits_checks: !view().instances_to_recheck(&target).is_empty(),
-        deletes_unused_record: view().is_last_hold_of_unused_service(&target),
-    };
-    let (wait, before) = (parse_rerun_wait(&call)?, api.services.reader.load_full());
-    let deadline = Instant::now() + wait.limit();
-    let has_ended = api.propose(&call, Command::MaintenanceEnd(end)).await?;
-    if !has_ended && !api.services.reader.load().is_registered(&target) {
+    let has_ended = end_and_await_checks(&api, &call, &target, MaintenanceKind::Cluster).await?;
+    let view = api.services.reader.load();
+    if !has_ended && !view.is_registered(&target) && !view.is_held(&target) {
         return Err(ApiError::Rejected(Rejection::MaintenanceTargetUnknown(target)));
     }
+    json(call.pretty, &has_ended)
+}
+
+/// Ends the target's maintenance or its hold, and waits for the first results of its checks.
+/// Returns whether there was one to end.
+pub(super) async fn end_and_await_checks(
+    api: &Api,
+    call: &ApiCall,
+    target: &MaintenanceTarget,
+    kind: MaintenanceKind,
+) -> Result<bool, ApiError> {
+    let wait = parse_rerun_wait(call)?;
+    let deadline = Instant::now() + wait.limit();
+    api.services.proposer.read_barrier(ReadConsistency::Lease).await?;
+    let before = api.services.reader.load_full();
+    let Some(end) = plan_end(&before, target, kind, api.services.proposer.command_level()) else {
+        let service = before.stored_service_of(target).or(before.registered_service_of(target));
+        call.acl.require_maintenance(target, service)?;
+        return Ok(false);
+    };
+    let has_ended = api.propose(call, Command::MaintenanceEnd(end)).await?;
     let is_awaited = |instance: &Instance| {
         wait != RerunWait::Brief
             || !instance.checks().any(|it| before.has_failed_before_maintenance(&it.node, &it.id))
     };
     let reruns = async {
-        let _ = timeout(RESULT_WAIT_MAX, wait_for_agents(&api, &target, |_| true)).await;
-        wait_for_agents(&api, &target, is_awaited).await;
+        let _ = timeout(RESULT_WAIT_MAX, wait_for_agents(api, target, |_| true)).await;
+        wait_for_agents(api, target, is_awaited).await;
     };
     // A timeout is not an error: an instance with a slow check returns later.
     let _ = timeout_at(deadline, reruns).await;
-    json(call.pretty, &has_ended)
+    Ok(has_ended)
+}
+
+/// Returns `None` if the command could end only something that the caller has not selected.
+fn plan_end(
+    view: &View,
+    target: &MaintenanceTarget,
+    kind: MaintenanceKind,
+    level: CommandLevel,
+) -> Option<MaintenanceEnd> {
+    let is_held = view.is_held(target);
+    let has_maintenance = view.maintenance(target).is_some_and(|it| !it.is_failover);
+    let needs_kind = if kind == MaintenanceKind::Failover {
+        if !is_held {
+            return None;
+        }
+        // An older server would end the maintenance instead, so the leader then refuses the command.
+        has_maintenance || level >= CommandLevel::SAFEGUARDS
+    } else {
+        if is_held && !has_maintenance {
+            return None;
+        }
+        is_held
+    };
+    // The flags prevent the rollback of a server, so set them only if they have an effect.
+    Some(MaintenanceEnd {
+        target: target.clone(),
+        only_if_expired: false,
+        awaits_checks: !view.instances_to_recheck(target).is_empty(),
+        deletes_unused_record: view.is_last_hold_of_unused_service(target),
+        kind: needs_kind.then_some(kind),
+    })
 }
 
 /// Returns how long a request that ends maintenance waits for the checks. The parameter is not
 /// `?wait`, which some of Consul's clients add to every request.
 pub(super) fn parse_rerun_wait(call: &ReadInputs) -> Result<RerunWait, ApiError> {
-    if call.params.first_value("no-wait").is_some() {
+    if call.params.is_enabled("no-wait") {
         return Ok(RerunWait::Requested(Duration::ZERO));
     }
     let Some(wait) = call.params.first_value("rerun-wait") else { return Ok(RerunWait::Brief) };

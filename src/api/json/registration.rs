@@ -242,9 +242,9 @@ fn parse_tagged_addresses(
 
 fn parse_service_port(object: &JsonObject<'_>) -> Result<u16, ApiError> {
     let number = object.get_i64("Port")?.unwrap_or(0);
-    // Treat an out-of-range port as no port (0), because some clients send -1 for a service without
-    // one.
-    Ok(parse_port(number).unwrap_or(0))
+    // Some clients send -1 for a service without a port.
+    parse_port(number.max(0))
+        .map_err(|_| ApiError::Invalid(format!("Invalid service port: {number}")))
 }
 
 fn parse_named_ports(service: &JsonObject<'_>, service_port: u16) -> Result<NamedPorts, ApiError> {

@@ -1,6 +1,7 @@
 //! Parses the body of `/v1/txn` into operations and serializes their results.
 
 use bytes::Bytes;
+use lictor_base::model::http::is_default_tenant;
 use lictor_base::model::limits::TRANSACTION_OPERATIONS_MAX;
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId};
 use lictor_base::model::number::Revision;
@@ -23,6 +24,7 @@ use crate::json::node::NodeJson;
 use crate::json::object::{JsonObject, expect_array, parse_json};
 use crate::json::registration::{self, CHECK_KEYS, SERVICE_KEYS};
 use crate::json::service::ServiceJson;
+use crate::request::tenancy::enterprise_error;
 
 #[derive(Debug)]
 pub(crate) struct ParsedTxnOp {
@@ -104,6 +106,11 @@ fn parse_txn_op(
 }
 
 fn parse_kv_op(object: &JsonObject<'_>, options: &ApiOptions) -> Result<TxnOperation, ApiError> {
+    for (field, feature) in [("Namespace", "Namespaces"), ("Partition", "Partitions")] {
+        if !is_default_tenant(object.get_str(field)?) {
+            return Err(enterprise_error("field", field, feature));
+        }
+    }
     let (verb, path) = (object.get_str("Verb")?, object.get_str("Key")?);
     let revision = Revision(object.get_u64("Index")?);
     if verb == "delete-tree" {

@@ -139,7 +139,7 @@ impl AuditedRequest {
         let suffix = decode_percent_lossy(suffix);
         let has_succeeded = self.result == Some(AuditResult::Ok);
         match target {
-            AuditedTarget::DeletedKeys if params.has("recurse") => {
+            AuditedTarget::DeletedKeys if params.is_enabled("recurse") => {
                 AuditedChange::new(kind, AuditedChange::DELETE_TREE, &*suffix)
             }
             AuditedTarget::Key | AuditedTarget::DeletedKeys => {

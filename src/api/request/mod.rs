@@ -25,4 +25,6 @@ pub mod rate;
 
 pub mod rebinding;
 
+pub(crate) mod tenancy;
+
 pub(crate) mod audit;

@@ -13,6 +13,7 @@ pub(crate) mod budget;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use lictor_base::model::http::FILTERED_HEADER;
 use lictor_base::model::number::Revision;
 use lictor_state::cluster::ReadConsistency;
 use serde::Serialize;
@@ -231,7 +232,7 @@ pub(crate) const CONTENT_HASH: HeaderName = HeaderName::from_static("x-consul-co
 /// The index that the client passes to its next blocking query.
 pub(crate) const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 
-const FILTERED: HeaderName = HeaderName::from_static("x-consul-results-filtered-by-acls");
+const FILTERED: HeaderName = HeaderName::from_static(FILTERED_HEADER);
 
 /// The `default_policy` setting, on every response of the API.
 pub(crate) const DEFAULT_ACL_POLICY: HeaderName =

@@ -49,7 +49,7 @@ async fn invalid_registrations_fail_as_in_consul() {
         PUT /v1/catalog/register {"Node":"a","Address":"1.1.1.1","Se
           500 Must provide service name with ID
         PUT /v1/catalog/register {"Node":"a","Address":"1.1.1.1","Se
-          200 true
+          400 Invalid service port: 70000
         PUT /v1/catalog/register {"Node":"a","Address":"1.1.1.1","Se
           200 true
         PUT /v1/catalog/register {"Node":"a","Address":"1.1.1.1","Ch

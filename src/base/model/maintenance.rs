@@ -113,7 +113,7 @@ impl MaintenanceTarget {
         }
     }
 
-    /// Returns the shell command that ends a maintenance of this target.
+    /// Returns the shell command that ends a maintenance or the hold of this target.
     #[must_use]
     pub fn disable_command(&self, kind: MaintenanceKind) -> String {
         let node = if kind == MaintenanceKind::Agent { None } else { self.node() };
@@ -123,7 +123,11 @@ impl MaintenanceTarget {
             Self::Instance(_, id) => format_flag("service", id.as_str()),
             Self::Service(name) => format_flag("name", name.as_str()),
         };
-        format!("lictor maint -disable{node}{service}")
+        let command = match kind {
+            MaintenanceKind::Agent | MaintenanceKind::Cluster => "maint -disable",
+            MaintenanceKind::Failover => "failover release",
+        };
+        format!("lictor {command}{node}{service}")
     }
 }
 

@@ -84,7 +84,9 @@ pub fn explain_failed_script(program: &str) -> Option<&'static str> {
         .then_some("the script has CRLF line endings")
 }
 
-fn find_program(program: &str) -> Option<PathBuf> {
+/// Returns the file that a command of this name would run.
+#[must_use]
+pub fn find_program(program: &str) -> Option<PathBuf> {
     if program.contains('/') {
         return Some(PathBuf::from(program)).filter(|it| it.is_file());
     }

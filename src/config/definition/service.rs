@@ -324,7 +324,7 @@ fn read_port(diagnostics: &mut Diagnostics, value: &ConfigValue) -> u16 {
         return 0;
     }
     parse_port(configured).unwrap_or_else(|error| {
-        if diagnostics.origin == InputOrigin::ApiClient {
+        if configured < 0 {
             // Some clients send -1 to mean "no port".
             return 0;
         }

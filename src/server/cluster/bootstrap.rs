@@ -90,6 +90,11 @@ impl BootstrapCoordinator {
         self.raft.cluster_id()
     }
 
+    /// Returns the IDs of this cluster and of those that it was recovered from.
+    pub(crate) fn own_cluster_ids(&self) -> Vec<u64> {
+        self.cluster_id().into_iter().chain(self.raft.predecessors()).collect()
+    }
+
     /// Returns a message for the operator if there is a second cluster, if Raft has a storage error,
     /// or if this server is waiting for the servers of an earlier cluster to come back.
     pub(crate) fn problem(&self) -> Option<AgentProblem> {

@@ -21,6 +21,7 @@ use crate::diagnostics::ClusterDiagnostics;
 use crate::dns::DnsServer;
 use crate::dns::handler::DnsHandler;
 use crate::external::ExternalAccess;
+use crate::undo_files::UndoFiles;
 
 pub(super) struct ServerRpcHandler {
     raft: RaftNode,
@@ -34,6 +35,7 @@ pub(super) struct ServerRpcHandler {
     datacenters: Option<DatacenterRouter>,
     dns: DnsHandler,
     diagnostics: Arc<ClusterDiagnostics>,
+    undo_files: Option<Arc<UndoFiles>>,
     stop: CancellationToken,
 }
 
@@ -60,6 +62,7 @@ impl ServerRpcHandler {
             datacenters: catalog.datacenters.clone(),
             dns: dns.handler.clone(),
             diagnostics: Arc::clone(&catalog.diagnostics),
+            undo_files: catalog.undo_files.clone(),
             stop: stop.clone(),
         }
     }
@@ -199,6 +202,10 @@ impl ServerRpcHandler {
                 Ok(remote::encode_message(&self.contacts.query_and_prompt(&callers)))
             }),
             RpcMethod::SecondOpinion => Box::pin(self.external.give_opinion(body)),
+            RpcMethod::SaveUndoFile => match &self.undo_files {
+                Some(files) => Box::pin(async move { files.handle_request(&body).await }),
+                None => self.raft.handle(method, body),
+            },
             _ => self.raft.handle(method, body),
         }
     }

@@ -47,6 +47,7 @@ fn plan_due_commands(view: &View, level: CommandLevel, now: Now) -> Vec<Command>
             only_if_expired: true,
             awaits_checks,
             deletes_unused_record: false,
+            kind: None,
         })
     });
     let due = view.failover_records().into_iter().filter(|(_, it)| it.is_review_due(now));

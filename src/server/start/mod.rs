@@ -235,6 +235,7 @@ fn build_agent_handle(
         proposer: Arc::clone(&catalog.proposer),
         agent: agent.clone(),
         diagnostics: Arc::clone(&catalog.diagnostics),
+        undo_files: catalog.undo_files.clone(),
         problems: ProblemExchange::new(
             catalog,
             identity.node.clone(),

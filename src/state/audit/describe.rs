@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use lictor_base::model::check::{Check, is_maintenance_id, redacted_first_line};
 use lictor_base::model::cluster::enrolment::{JoinToken, Machine};
 use lictor_base::model::definition::Probe;
-use lictor_base::model::maintenance::MaintenanceTarget;
+use lictor_base::model::maintenance::{MaintenanceKind, MaintenanceTarget};
 use lictor_base::model::marker::ENDING_MAINTENANCE_NAME;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::report::audit::{AuditCaller, AuditKind, AuditedChange};
@@ -52,6 +52,9 @@ pub(super) fn describe_command(catalog: &Catalog, command: &Command) -> Vec<Desc
         Command::Welcome(it) => return describe_registration(catalog, it, true),
         Command::Deregister(it) => return describe_deregistration(catalog, it),
         Command::MaintenanceStart(it) => describe_maintenance(catalog, START, &it.target),
+        Command::MaintenanceEnd(it) if it.kind == Some(MaintenanceKind::Failover) => {
+            describe_maintenance(catalog, "release the hold of", &it.target)
+        }
         Command::MaintenanceEnd(it) => describe_maintenance(catalog, END, &it.target),
         Command::Failover(update) => return describe_failover(catalog, &update.action),
         Command::PreparedQueryCreate(it) => query("create query", Some(&it.name)),

@@ -16,7 +16,7 @@ use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::cluster::enrolment::Digest;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
-use lictor_base::model::maintenance::MaintenanceTarget;
+use lictor_base::model::maintenance::{MaintenanceKind, MaintenanceTarget};
 use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::Revision;
@@ -256,6 +256,14 @@ pub struct StageRestorePart {
     pub bytes: Bytes,
 }
 
+/// The fields of [`CommitRestore`] that the caller of `Catalog::plan_restore` chooses.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestoreSettings {
+    pub grace: Option<Duration>,
+    pub revives_tokens: bool,
+    pub source: Option<u64>,
+}
+
 /// Completes a restore after all chunks of its backup have been uploaded.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CommitRestore {
@@ -284,6 +292,9 @@ pub struct CommitRestore {
     /// Whether the backup's tokens are restored even if they were deleted in this cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub revives_tokens: bool,
+    /// Becomes [`TableRevisions::restored_from`](crate::catalog::state::TableRevisions).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -385,6 +396,10 @@ pub struct MaintenanceEnd {
     /// Whether releasing the last hold of a service without instances deletes its failover record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletes_unused_record: bool,
+    /// Selects the maintenance or the failover hold. `None` ends the target's maintenance, or else
+    /// its hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<MaintenanceKind>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

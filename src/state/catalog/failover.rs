@@ -216,6 +216,13 @@ impl Catalog {
         standbys.map(|(key, _)| key.0.clone()).collect()
     }
 
+    /// Returns whether `target` has a failover hold. The instance need not be registered.
+    #[must_use]
+    pub fn is_held(&self, target: &MaintenanceTarget) -> bool {
+        self.service_holding(target).is_some()
+            || self.maintenance(target).is_some_and(|it| it.is_failover)
+    }
+
     /// Returns whether `target` has the last hold of a service without instances.
     #[must_use]
     pub fn is_last_hold_of_unused_service(&self, target: &MaintenanceTarget) -> bool {

@@ -6,6 +6,7 @@
 //! the level that the command requires.
 
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::maintenance::MaintenanceKind;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::command::{
@@ -48,8 +49,10 @@ impl CommandLevel {
     pub const GRACE: Self = Self(11);
     /// Adds the records of removed tokens and of initial management secrets.
     pub const REVOCATIONS: Self = Self(12);
+    /// Adds the choice between ending a maintenance and a hold, and the source of a restore.
+    pub const SAFEGUARDS: Self = Self(13);
     /// The highest command set version that this build supports.
-    pub const CURRENT: Self = Self::REVOCATIONS;
+    pub const CURRENT: Self = Self::SAFEGUARDS;
 }
 
 impl Command {
@@ -74,6 +77,9 @@ impl Command {
     /// correctly.
     #[must_use]
     pub fn required_command_set_version(&self) -> CommandLevel {
+        if matches!(self, Self::Restore(restore) if restore.source.is_some()) {
+            return CommandLevel::SAFEGUARDS;
+        }
         let level = self.log_entry_level().max(legacy::restored_checks_level(self));
         self.versioned_fields().map(|field| field.level).fold(level, Ord::max)
     }
@@ -102,6 +108,7 @@ impl Command {
             Self::Failover(FailoverUpdate {
                 action: FailoverAction::Leave(_) | FailoverAction::TakeOver(..),
             }) => CommandLevel::TAKEOVER,
+            Self::MaintenanceEnd(end) if end.kind.is_some() => CommandLevel::SAFEGUARDS,
             Self::MaintenanceEnd(end) if end.deletes_unused_record => CommandLevel::TAKEOVER,
             Self::Failover(_) => CommandLevel::FAILOVER,
             Self::Restore(restore) if restore.has_failovers => {
@@ -165,6 +172,15 @@ impl Command {
         legacy::downgrade(&mut command, level);
         if let Self::MaintenanceStart(start) = &mut command {
             start.accepts_departed &= CommandLevel::GRACE <= level;
+        }
+        match &mut command {
+            _ if CommandLevel::SAFEGUARDS <= level => {}
+            // Without a kind, the command prefers the maintenance, which the API has just found.
+            Self::MaintenanceEnd(end) if end.kind == Some(MaintenanceKind::Cluster) => {
+                end.kind = None;
+            }
+            Self::Restore(restore) => restore.source = None,
+            _ => {}
         }
         match &mut command {
             _ if CommandLevel::TAKEOVER <= level => {}

@@ -88,7 +88,8 @@ impl Catalog {
     }
 
     /// Returns the service of the target's maintenance record, or else that of its hold.
-    pub(crate) fn stored_service_of(&self, target: &MaintenanceTarget) -> Option<&ServiceName> {
+    #[must_use]
+    pub fn stored_service_of(&self, target: &MaintenanceTarget) -> Option<&ServiceName> {
         self.maintenance(target).map_or_else(|| self.service_holding(target), |it| it.service())
     }
 

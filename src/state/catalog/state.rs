@@ -147,6 +147,9 @@ pub struct TableRevisions {
     /// joined. `None` selects the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored_grace: Option<Duration>,
+    /// Identifies the cluster whose snapshot was last restored, unless that is this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_from: Option<u64>,
     /// The SOA serial of the service discovery domain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns_serial: Option<u32>,

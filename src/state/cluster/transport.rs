@@ -104,6 +104,8 @@ pub enum RpcMethod {
     /// Asks a server whether it reaches a target outside the cluster.
     SecondOpinion = 20,
     // 21 and 22 are reserved. Agents of 0.15.0 call them, and tolerate the refusal.
+    /// Asks the leader to save its state before a restore.
+    SaveUndoFile = 23,
 }
 
 /// A class of RPC traffic with its own connection, to avoid head-of-line blocking.
@@ -140,7 +142,7 @@ pub enum RpcError {
 
 impl RpcMethod {
     /// All methods, in numeric order.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::PreVote,
         Self::Vote,
         Self::Heartbeat,
@@ -161,6 +163,7 @@ impl RpcMethod {
         Self::Diagnostics,
         Self::Contacts,
         Self::SecondOpinion,
+        Self::SaveUndoFile,
     ];
 
     /// Returns the method with this number, or `None` if it is unknown, as from a newer agent.
@@ -207,7 +210,8 @@ impl RpcMethod {
             | Self::SubscribeCrossDc
             | Self::Diagnostics
             | Self::Contacts
-            | Self::SecondOpinion => RpcLane::Requests,
+            | Self::SecondOpinion
+            | Self::SaveUndoFile => RpcLane::Requests,
         }
     }
 }

@@ -66,7 +66,7 @@ fn caller_keeps_its_rights_after_restoring_another_clusters_snapshot() {
     let server = start_server("deny");
     let caller = create_token(&server, r#"acl = "write" key_prefix "" { policy = "write" }"#);
     let other = create_token(&server, r#"key_prefix "" { policy = "write" }"#);
-    assert_eq!(server.http("PUT", &format!("/v1/snapshot?token={caller}"), &snapshot).0, 200);
+    assert_eq!(server.http("PUT", &format!("/v1/snapshot?force&token={caller}"), &snapshot).0, 200);
     assert_eq!([&caller, "root", &other].map(|it| can_write(&server, it)), [true, true, false]);
 }
 

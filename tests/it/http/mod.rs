@@ -521,7 +521,7 @@ macro_rules! http_files {
 }
 
 http_files! {
-    acl agent_register blocking_kv health_reads kv_basic kv_limits session_life txn;
+    acl agent_register blocking_kv health_reads kv_basic kv_limits session_life slips txn;
     slow_variants:
     absent_indexes acl_disabled acl_habits acl_legacy acl_login acl_newer acl_replace acl_rotation
     address_spelling agent_check_kinds agent_check_numbers agent_checks agent_health agent_host

@@ -217,7 +217,7 @@ async fn join_cluster(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     // A rejected `provider=` entry may contain credentials.
     let error =
         |reason| ApiError::Refused(format!("Failed to join {}: {reason}", redact(&address)));
-    let is_wan = call.params.has("wan");
+    let is_wan = call.params.is_enabled("wan");
     api.services.backend.join_gossip_pool(address.clone(), is_wan).await.map_err(error)?;
     Ok(empty_ok_response())
 }
@@ -228,8 +228,8 @@ async fn force_leave(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
     let name = call.path_suffix()?;
     let backend = &api.services.backend;
-    let should_prune = call.params.has("prune");
-    let leaving = if call.params.has("wan") {
+    let should_prune = call.params.is_enabled("prune");
+    let leaving = if call.params.is_enabled("wan") {
         backend.force_leave_wan(name, should_prune)
     } else {
         let mut members = backend.members().into_iter().chain(backend.wan_members());

@@ -1,7 +1,8 @@
 //! Restores the whole replicated state from a snapshot.
 //!
 //! The snapshot is validated while it is uploaded. It is then replicated through Raft in chunks,
-//! which take effect only when a final command commits the restore.
+//! which take effect only when a final command commits the restore. Just before that command, the
+//! leader saves the state that it replaces.
 
 use std::io;
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use lictor_base::model::limits::{
     SNAPSHOT_BODY_TIMEOUT, SNAPSHOT_CHUNK_TIMEOUT, SNAPSHOT_STATE_BYTES_MAX,
 };
 use lictor_base::model::name::NodeName;
-use lictor_base::model::principal::TokenSecret;
 use lictor_base::model::report::audit::AuditCaller;
 use lictor_base::model::time::parse_duration;
 use lictor_base::model::uuid_text::UuidText;
+use lictor_base::util::terminal::quote_for_shell;
 use lictor_config::RULE_PARSER;
 use lictor_state::acl::stored::{AclToken, SecretHash};
 use lictor_state::audit::describe_token;
@@ -27,7 +28,7 @@ use lictor_state::catalog::archive::{
     self, Archive, ArchiveError, ArchiveMeta, ArchiveProvenance, SkippedRecords,
 };
 use lictor_state::catalog::chunk_reader::ChunkReader;
-use lictor_state::catalog::command::AbortRestore;
+use lictor_state::catalog::command::{AbortRestore, RestoreSettings};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::revocation::TokenRestoreOptions;
 use lictor_state::catalog::{Catalog, Command, CommandLevel, Reply, View};
@@ -35,13 +36,16 @@ use lictor_state::cluster::{ProposeError, ReadConsistency};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use crate::Api;
-use crate::endpoint::snapshot::safeguards::validate_consul_restore;
+use crate::endpoint::snapshot::safeguards::{
+    identify_foreign_source, validate_consul_restore, validate_foreign_restore,
+};
+use crate::endpoint::snapshot::save::describe_snapshot;
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::empty_ok_response;
 use crate::telemetry::record_elapsed_ms;
+use crate::{Api, UndoFile};
 
 /// Replaces the whole state with the uploaded snapshot. Nothing is changed until the entire
 /// snapshot has been validated.
@@ -62,12 +66,13 @@ pub(crate) async fn restore_snapshot(
     let (sender, receiver) = mpsc::channel(BUFFERED_CHUNKS_MAX);
     let id = uuid::Uuid::new_v4().to_string();
     let revives_tokens = call.params.is_enabled("revive-tokens");
+    let secret = api.services.tokens.token_secret_for_principal(&call.principal);
     let options = RestoreOptions {
         id: id.clone(),
         grace,
         is_forced: call.params.is_enabled("force"),
         revives_tokens,
-        caller: api.services.tokens.token_secret_for_principal(&call.principal),
+        caller: secret.map(|it| SecretHash::from_secret(it.as_str())),
     };
     // The live catalog decides which tokens the restore omits, so it must have every deletion.
     api.services.proposer.read_barrier(ReadConsistency::Lease).await?;
@@ -98,7 +103,7 @@ pub(crate) async fn restore_snapshot(
         let command = Command::DropStaged(AbortRestore { restore: id });
         let _ = api.submit_without_rate_limit(&call, command).await;
     }
-    restored?;
+    let undo_file = restored?;
     record_elapsed_ms("consul.raft.restoreUserSnapshot", started);
     tracing::info!(index, from = %call.client(), "restored user snapshot");
     if was_alive {
@@ -125,10 +130,20 @@ pub(crate) async fn restore_snapshot(
         );
     }
     lines.extend(query_warnings.into_iter().map(|line| line + "\n"));
+    lines.extend(undo_file.as_ref().map(describe_undo));
     for SkippedRecords { kind, count, reason, .. } in &provenance.skipped {
         tracing::info!(kind, count, reason, "skipped records of the snapshot");
     }
     Ok(if lines.is_empty() { empty_ok_response() } else { lines.concat().into_response() })
+}
+
+fn describe_undo(UndoFile { server, path }: &UndoFile) -> String {
+    format!(
+        "To undo this restore, run this command on the server {:?}, as root or as the agent's user:\n  \
+         lictor snapshot restore {}\n",
+        server.as_str(),
+        quote_for_shell(path)
+    )
 }
 
 fn is_alive(view: &View, node: &NodeName) -> bool {
@@ -175,7 +190,7 @@ struct RestoreOptions {
     grace: Option<Duration>,
     is_forced: bool,
     revives_tokens: bool,
-    caller: Option<TokenSecret>,
+    caller: Option<SecretHash>,
 }
 
 struct ValidatedSnapshot {
@@ -199,8 +214,15 @@ fn decode_snapshot(
     let refused = |error: ArchiveError| ApiError::Refused(error.to_string());
     let reader = ChunkReader::new(std::iter::from_fn(|| receiver.blocking_recv()));
     let archive = archive::read(reader, RULE_PARSER).map_err(refused)?;
-    if archive.provenance.is_from_consul && !options.is_forced {
-        validate_consul_restore(&archive, &api.options.datacenter, &api.services.reader.load())?;
+    let source = identify_foreign_source(api, &archive.meta);
+    if !options.is_forced {
+        let live = api.services.reader.load_full();
+        if archive.provenance.is_from_consul {
+            validate_consul_restore(&archive, &api.options.datacenter, &live)?;
+        }
+        if let Some(source) = source {
+            validate_foreign_restore(&archive, source, options.caller, &live)?;
+        }
     }
     let Archive { meta: description, mut catalog, mut provenance } = archive;
     // The leader would otherwise ignore every live agent, since none of them is a machine.
@@ -214,7 +236,9 @@ fn decode_snapshot(
         catalog.clear_pki();
     }
     let deleted_tokens = prepare_tokens(api, &mut catalog, &description, options);
-    let commands = catalog.plan_restore(&options.id, options.grace, options.revives_tokens);
+    let RestoreOptions { grace, revives_tokens, .. } = *options;
+    let commands =
+        catalog.plan_restore(&options.id, RestoreSettings { grace, revives_tokens, source });
     Ok(ValidatedSnapshot {
         index: description.index,
         provenance,
@@ -226,7 +250,8 @@ fn decode_snapshot(
 }
 
 /// Adds the caller's token to the snapshot's catalog, and removes the tokens that were deleted in
-/// this cluster unless they are to be revived. Returns those with the oldest first, because short-lived tokens matter least.
+/// this cluster unless they are to be revived. Returns those with the oldest first, because
+/// short-lived tokens matter least.
 fn prepare_tokens(
     api: &Api,
     catalog: &mut Catalog,
@@ -235,7 +260,7 @@ fn prepare_tokens(
 ) -> Vec<Arc<AclToken>> {
     let cluster_id = api.services.backend.recovery_settings().map(|it| it.cluster_id);
     let options = TokenRestoreOptions {
-        caller: options.caller.as_ref().map(|it| SecretHash::from_secret(it.as_str())),
+        caller: options.caller,
         is_own_backup: cluster_id.is_some() && meta.cluster_id() == cluster_id,
         revives_tokens: options.revives_tokens,
     };
@@ -288,15 +313,28 @@ async fn send_body_to_decoder(
     Err(error)
 }
 
+/// Returns the file with the replaced state, unless the caller has declined it or the leader has no
+/// data directory.
 async fn propose_in_order(
     api: &Api,
     call: &ApiCall,
     commands: Vec<Command>,
-) -> Result<(), ApiError> {
+) -> Result<Option<UndoFile>, ApiError> {
+    let mut undo_file = None;
     for command in commands {
+        // Save as late as possible, because the file lacks the writes that follow.
+        if matches!(command, Command::Restore(_)) && !call.params.is_enabled("no-undo") {
+            let meta = describe_snapshot(api, &api.services.reader.load());
+            undo_file = api.services.backend.save_undo_file(meta).await.map_err(|reason| {
+                ApiError::Refused(format!(
+                    "the leader cannot save the state that this restore would replace: {reason}. \
+                     Nothing was changed; `-no-undo` (`?no-undo`) restores without that file"
+                ))
+            })?;
+        }
         propose_restore_command(api, call, command).await?;
     }
-    Ok(())
+    Ok(undo_file)
 }
 
 async fn propose_restore_command(

@@ -11,6 +11,7 @@ use lictor_base::model::limits::{SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_TIMEOUT};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::GoDuration;
 use lictor_state::acl::DefaultPolicy;
+use lictor_state::catalog::View;
 use lictor_state::catalog::archive::{self, ArchiveMeta, ArchivedServer};
 use lictor_state::cluster::{ProposeError, ReadConsistency};
 use tokio::runtime::Handle;
@@ -48,16 +49,8 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     }
     let cluster = api.services.proposer.cluster_status();
     let now = api.services.backend.now();
-    let members = raft_servers_to_json(&api, &cluster, &view).into_iter().map(|server| {
-        ArchivedServer { suffrage: u8::from(!server.voter), id: server.id, address: server.address }
-    });
-    let settings = api.services.backend.recovery_settings();
-    let description = ArchiveMeta {
-        cluster: settings.as_ref().map(|it| it.cluster_id),
-        denies_by_default: api.services.tokens.default_policy() == DefaultPolicy::Deny,
-        recovery: settings.filter(|_| has_recovery),
-        ..ArchiveMeta::new(view.revision().0, cluster.term, now.0, members.collect())
-    };
+    let recovery = api.services.backend.recovery_settings().filter(|_| has_recovery);
+    let description = ArchiveMeta { recovery, ..describe_snapshot(&api, &view) };
     let index = QueryMeta {
         revision: view.revision().max(Revision(1)),
         has_leader: cluster.leader.is_some(),
@@ -101,6 +94,20 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     let content_type = [(header::CONTENT_TYPE, HeaderValue::from_static("application/x-gzip"))];
     Ok((index.index_and_leader_headers(&call), content_type, Body::from_stream(chunks))
         .into_response())
+}
+
+/// Returns the metadata of a snapshot of `view`.
+pub(super) fn describe_snapshot(api: &Api, view: &View) -> ArchiveMeta {
+    let cluster = api.services.proposer.cluster_status();
+    let members = raft_servers_to_json(api, &cluster, view).into_iter().map(|server| {
+        ArchivedServer { suffrage: u8::from(!server.voter), id: server.id, address: server.address }
+    });
+    let now = api.services.backend.now();
+    ArchiveMeta {
+        cluster: api.services.backend.recovery_settings().map(|it| it.cluster_id),
+        denies_by_default: api.services.tokens.default_policy() == DefaultPolicy::Deny,
+        ..ArchiveMeta::new(view.revision().0, cluster.term, now.0, members.collect())
+    }
 }
 
 /// A message from the encoding thread to the response body.

@@ -111,8 +111,9 @@ async function releaseHold({ Node, Service, Checks }) {
     effect: ['A standby has replaced it. ', h('b', {}, `${when}, ${Service.Service} will resolve to ${resolved}.`)],
     label: 'Yes, release',
     async run() {
-      await fetchJson('catalog/maintenance', { node: Node.Node, service: Service.ID }, { method: 'DELETE' });
-      return 'Hold released';
+      const target = { node: Node.Node, service: Service.ID };
+      const wasHeld = await fetchJson('catalog/failover/release', target, { method: 'PUT' });
+      return wasHeld ? 'Hold released' : 'The hold had already ended';
     },
   });
 }
@@ -256,11 +257,7 @@ async function endMaintenance(target, caption) {
     label: 'Yes, end',
     kind: 'primary',
     async run() {
-      if (all.some(isStored)) {
-        // The request would release the hold if the maintenance has ended since the dialog opened.
-        if ((await fetchJson('catalog/maintenance', target)).some(isStored))
-          await fetchJson('catalog/maintenance', target, { method: 'DELETE' });
-      }
+      if (all.some(isStored)) await fetchJson('catalog/maintenance', target, { method: 'DELETE' });
       // Behind a load balancer, another agent may be responding by now.
       else if (await isOnThisAgent(target)) await put(agentPath(target), { enable: false });
       else return showAlternative();

@@ -19,6 +19,8 @@ pub struct WatchDefinition {
     pub handler: WatchHandler,
     /// Timeout for each invocation of the handler.
     pub timeout: Duration,
+    /// Whether a handler that fails is run again with the same data.
+    pub retries_handler: bool,
 }
 
 /// The handler that receives a watch's data on each change.
@@ -117,6 +119,11 @@ impl WatchQuery {
             params.extend([("stale", None), ("per-kind", Some(u32::MAX.to_string()))]);
         }
         Ok(Self { route, subject: subject.to_owned(), params, shape })
+    }
+
+    #[must_use]
+    pub fn is_for_events(&self) -> bool {
+        self.shape == WatchResponseShape::Events
     }
 
     /// Returns whether the query is polled instead of blocking, and its failure is passed to the

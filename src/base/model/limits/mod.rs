@@ -240,6 +240,9 @@ pub const SNAPSHOT_CHUNK_BYTES: usize = 64 * 1024;
 /// aborts the restore and discards the chunks received so far.
 pub const STAGED_RESTORE_IDLE_MAX: Duration = Duration::from_secs(120);
 
+/// The number of restores whose replaced state a server keeps in its data directory.
+pub const UNDO_FILES_MAX: usize = 3;
+
 /// Maximum size of a batch of log entries to read, replicate or apply. A larger entry forms its own
 /// batch.
 pub const RAFT_APPEND_BYTES_MAX: usize = 1024 * 1024;

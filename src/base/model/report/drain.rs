@@ -13,6 +13,12 @@ pub struct DrainReport {
     /// The drained services that currently resolve in DNS, but would have no instance left in DNS
     /// after the drain.
     pub last_of: BTreeSet<String>,
+    /// The services of which the target has a healthy instance.
+    #[serde(default)]
+    pub serving: BTreeSet<String>,
+    /// The drained services that have no healthy instance on any node.
+    #[serde(default)]
+    pub unavailable: BTreeSet<String>,
     /// Whether the catalog shows every drained instance as in maintenance.
     pub is_out: bool,
     /// Whether the target is registered, no check excludes any of its instances from DNS, and none of

@@ -360,6 +360,7 @@ fn restore_catalog(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalo
             keeps_check_settings: false,
             has_failovers: false,
             revives_tokens: false,
+            source: None,
         }),
     ] {
         let revision = Revision(catalog.table_revisions().applied.0 + 1);

@@ -197,6 +197,14 @@ impl RaftNode {
         self.inner.network.cluster.id()
     }
 
+    /// Checks that `bytes` more in the data directory would leave the space that Raft needs.
+    ///
+    /// # Errors
+    /// Returns [`ProposeError::Storage`] if they would not.
+    pub fn ensure_free_space(&self, bytes: u64) -> Result<(), ProposeError> {
+        self.inner.health.ensure_free_space(bytes)
+    }
+
     /// Returns the error, such as a disk failure, that has stopped this server from applying log
     /// entries, if any.
     #[must_use]

@@ -49,6 +49,7 @@ async fn restore(node: &RaftNode, part_count: u32) -> Revision {
         keeps_check_settings: false,
         has_failovers: false,
         revives_tokens: false,
+        source: None,
     };
     match node.propose(&Principal::Agent, Command::Restore(restore)).await.unwrap() {
         Reply::Done(revision) => revision,

@@ -81,6 +81,7 @@ impl RpcHandler for RaftNode {
                 | RpcMethod::Diagnostics
                 | RpcMethod::Contacts
                 | RpcMethod::SecondOpinion
+                | RpcMethod::SaveUndoFile
                 | RpcMethod::SubscribeCrossDc => {
                     Err(refused_error("Raft does not handle requests from client agents"))
                 }

@@ -28,6 +28,12 @@ impl RaftNode {
         self.inner.lineage().load().superseded_by.as_ref().map(|it| it.server.clone())
     }
 
+    /// Returns the IDs of the clusters that this one was recovered from.
+    #[must_use]
+    pub fn predecessors(&self) -> Vec<u64> {
+        self.inner.lineage().load().predecessors.keys().copied().collect()
+    }
+
     /// Returns a superseded server to its cluster for good. Its peers follow when they poll it.
     ///
     /// # Errors

@@ -385,6 +385,7 @@ async fn snapshot_restore_requests_one_full_sync() {
         keeps_check_settings: true,
         has_failovers: false,
         revives_tokens: false,
+        source: None,
     }));
     assert!(is_sync_requested().await);
     agent.assert_services(expect![[r#"

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use crate::acl::stored::{AclToken, SecretHash};
 use crate::catalog::apply::apply;
+use crate::catalog::command::RestoreSettings;
 use crate::catalog::command::{AclDelete, AclRevocationsRecord};
 use crate::catalog::fixture::restore::apply_and_audit;
 use crate::catalog::revocation::TokenRestoreOptions;
@@ -96,7 +97,7 @@ fn records_are_bounded_and_a_dropped_one_revives_nothing() {
 #[test]
 fn token_that_is_deleted_during_the_upload_stays_deleted() {
     let mut live = recording_catalog(&[1]);
-    let commands = live.plan_restore("r", None, false).unwrap();
+    let commands = live.plan_restore("r", RestoreSettings::default()).unwrap();
     delete(&mut live, 1);
     for command in &commands {
         apply_and_audit(&mut live, command);
@@ -150,7 +151,8 @@ fn caller_keeps_its_rights_and_other_tokens_get_those_of_the_backup() {
 fn restore(live: &mut Catalog, backup: &Catalog, options: TokenRestoreOptions) -> Vec<usize> {
     let mut backup = backup.clone();
     let deleted = backup.prepare_tokens_for_restore(live, options, &|| id(9));
-    for command in backup.plan_restore("r", None, options.revives_tokens).unwrap() {
+    let settings = RestoreSettings { revives_tokens: options.revives_tokens, ..Default::default() };
+    for command in backup.plan_restore("r", settings).unwrap() {
         apply_and_audit(live, &command);
     }
     numbers(&deleted)

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use lictor_base::model::check::SERVICE_MAINTENANCE_PREFIX;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::MAINTENANCE_RECORDS_MAX;
-use lictor_base::model::maintenance::{Maintenance, MaintenanceTarget};
+use lictor_base::model::maintenance::{Maintenance, MaintenanceKind, MaintenanceTarget};
 use lictor_base::model::marker::{CLUSTER_MAINTENANCE_NAME, ENDING_MAINTENANCE_NAME};
 use lictor_base::model::name::{NodeName, ServiceId};
 use lictor_base::model::number::Revision;
@@ -80,20 +80,26 @@ pub(super) fn store(
     update_checks(catalog, revision, &target, changes);
 }
 
-/// Ends the target's maintenance, or else its hold. Replies `CasMismatch` if it has neither.
+/// Ends the target's maintenance or its hold. Replies `CasMismatch` if there is none to end.
 pub(super) fn end(
     catalog: &mut Catalog,
     revision: Revision,
-    MaintenanceEnd { target, only_if_expired, awaits_checks, deletes_unused_record }: &MaintenanceEnd,
+    end: &MaintenanceEnd,
     changes: &mut Changes,
 ) -> Reply {
+    let MaintenanceEnd { target, only_if_expired, awaits_checks, deletes_unused_record, kind } =
+        end;
     let until = catalog.maintenance(target).and_then(|record| record.until);
     if *only_if_expired && until.is_none_or(|until| catalog.tables.clock < until) {
         return Reply::CasMismatch;
     }
-    if catalog.maintenance.remove(target).is_some() {
+    let is_selected = |found: MaintenanceKind| kind.is_none_or(|kind| kind == found);
+    if catalog.maintenance(target).is_some_and(|record| is_selected(record.kind())) {
+        catalog.maintenance.remove(target);
         changes.rows.insert(RowKey::Maintenance(target.clone()));
-    } else if !failover::release(catalog, target, *deletes_unused_record, changes) {
+    } else if !is_selected(MaintenanceKind::Failover)
+        || !failover::release(catalog, target, *deletes_unused_record, changes)
+    {
         return Reply::CasMismatch;
     }
     if *awaits_checks {

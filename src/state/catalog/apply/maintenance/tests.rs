@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::catalog::apply::apply;
+use crate::catalog::command::RestoreSettings;
 use crate::catalog::command::{Deregistration, DeregistrationTarget, FailoverAction};
 use crate::catalog::{Command, CommandLevel, backup};
 
@@ -24,7 +25,7 @@ pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
                 saved = catalog.clone();
                 Vec::new()
             }
-            "restore" => saved.plan_restore("r", None, false).unwrap(),
+            "restore" => saved.plan_restore("r", RestoreSettings::default()).unwrap(),
             "take-over" => (catalog.departed_primaries())
                 .map(|(name, since, _)| FailoverAction::TakeOver(name.clone(), since).into())
                 .collect(),

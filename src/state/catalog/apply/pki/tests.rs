@@ -283,6 +283,7 @@ fn restore_with_pki_is_not_sent_to_older_servers() {
         keeps_check_settings: false,
         has_failovers: false,
         revives_tokens: false,
+        source: None,
         ..restore
     };
     let command = Command::Restore(restore);

@@ -6,7 +6,6 @@
 
 use std::io::{self, Read as _};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use imbl::OrdMap;
@@ -16,7 +15,7 @@ use lictor_base::model::number::Revision;
 
 use crate::catalog::apply::{failover, pki, zones};
 use crate::catalog::backup::{BackupDecoder, BackupEncoder};
-use crate::catalog::command::{AbortRestore, CommitRestore, StageRestorePart};
+use crate::catalog::command::{AbortRestore, CommitRestore, RestoreSettings, StageRestorePart};
 use crate::catalog::reply::{Changes, Rejection, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, StagedRestore, TableRevisions};
@@ -105,6 +104,7 @@ pub(super) fn restore(
         restored: revision,
         restored_at: now,
         restored_grace: restore.grace,
+        restored_from: restore.source,
         dns_serial,
         dns_settings: None,
     };
@@ -166,16 +166,12 @@ fn discard_uploaded_backup_chunks(catalog: &mut Catalog, changes: &mut Changes) 
 
 impl Catalog {
     /// Returns the commands that replace a cluster's catalog with this one. They must be proposed
-    /// in order. `id` must be unique. The other arguments become fields of [`CommitRestore`].
+    /// in order. `id` must be unique.
     ///
     /// # Errors
     /// Returns an error if the catalog cannot be encoded.
-    pub fn plan_restore(
-        &self,
-        id: &str,
-        grace: Option<Duration>,
-        revives_tokens: bool,
-    ) -> io::Result<Vec<Command>> {
+    pub fn plan_restore(&self, id: &str, settings: RestoreSettings) -> io::Result<Vec<Command>> {
+        let RestoreSettings { grace, revives_tokens, source } = settings;
         let (mut backup, mut commands) = (BackupEncoder::new(self), Vec::new());
         let mut number = 0;
         loop {
@@ -197,6 +193,7 @@ impl Catalog {
             keeps_check_settings: true,
             has_failovers: !self.failover_records().is_empty(),
             revives_tokens,
+            source,
         }));
         Ok(commands)
     }
