@@ -19,8 +19,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use lictor_config::{Config, ConfigSources};
 
-pub use crate::arguments::ArgumentError;
 use crate::arguments::CommandLine;
+pub use crate::arguments::{ArgumentError, is_read_only_command};
 pub use crate::cluster::operator::RecoverFlags;
 pub use crate::cluster::snapshot::read_snapshot;
 pub use crate::error::CliError;
@@ -154,7 +154,7 @@ enum TopCommand {
         after_help = "lictor exec uptime\nlictor exec -service \"^web$\" systemctl reload nginx"
     )]
     Exec(coordination::exec::Flags),
-    /// Shows and tests the failovers of services that prevent failback
+    /// Shows the failovers of services that prevent failback, and releases holds
     #[command(subcommand)]
     Failover(discovery::failover::FailoverCommand),
     /// Marks a failed member as left
@@ -345,7 +345,8 @@ fn dispatch(
 
 /// Returns the clap command tree after `clap::Command::build`, so that usage lines include the full
 /// command path.
-fn command_tree() -> clap::Command {
+#[must_use]
+pub fn command_tree() -> clap::Command {
     let tree = help::with_command_groups(apply_go_flag_rules(Cli::command()));
     let mut tree = tree.after_help(help::manual::table_of_contents());
     tree.build();

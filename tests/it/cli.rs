@@ -35,7 +35,7 @@ mod without_an_agent {
 mod with_an_agent {
     each_file! { "tests/cli/agent", "txt", |path| super::check_transcript_with_agent(path, "disable_remote_exec = false", &[]),
         catalog catalog_consumers cluster compare dig drain event exec explain failover files join kv lock
-        maint maint_cluster monitor operator register rtt snapshot status text watch
+        maint maint_cluster monitor operator register rtt slips snapshot status text watch
     }
 }
 

@@ -6,7 +6,6 @@ use lictor_config::{ConfigChange, ConfigOutline, ReloadOutcome};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::arguments::warn_ignored_args;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::error::CliError;
 use crate::output::Output;
@@ -17,16 +16,12 @@ pub(crate) struct Flags {
     /// Shows what would change, and what needs a restart; changes nothing
     #[arg(long)]
     dry_run: bool,
-    /// Positional arguments, which are ignored with a warning.
-    #[arg(hide = true)]
-    operands: Vec<String>,
     /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.operands, output);
     let client = AgentClient::new(&flags.client, output)?;
     if flags.dry_run {
         let next: ConfigOutline =

@@ -1,6 +1,8 @@
 //! Defines the errors of an invalid command line, worded as in Consul, with their exit codes and
 //! hints.
 
+use lictor_base::util::terminal::format_flag;
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ArgumentError {
     /// The top-level command is missing or unknown.
@@ -37,6 +39,20 @@ pub enum ArgumentError {
     MissingValue { flag: String, usage: String },
     #[error("invalid boolean value \"{value}\" for -{flag}: expected true or false")]
     InvalidBool { flag: String, value: String },
+    #[error("the value of -{flag} is empty; nothing was changed")]
+    EmptyValue { flag: String },
+    #[error("argument {number} is empty; nothing was changed")]
+    EmptyArgument { number: usize },
+    /// One of the command's flags follows a positional argument.
+    #[error("the flag -{flag} must come before the other arguments")]
+    MisplacedFlag { flag: String },
+    /// A command that takes only flags was given a positional argument.
+    #[error("unexpected argument {word:?}; nothing was changed")]
+    UnexpectedArgument {
+        word: String,
+        /// Whether the user has probably omitted `-service`.
+        is_for_service: bool,
+    },
 }
 
 impl ArgumentError {
@@ -48,7 +64,11 @@ impl ArgumentError {
             | Self::FlagBeforeCommand { .. }
             | Self::UnknownFlag { .. }
             | Self::MissingValue { .. }
-            | Self::InvalidBool { .. } => 1,
+            | Self::InvalidBool { .. }
+            | Self::EmptyValue { .. }
+            | Self::EmptyArgument { .. }
+            | Self::MisplacedFlag { .. }
+            | Self::UnexpectedArgument { .. } => 1,
         }
     }
 
@@ -69,6 +89,19 @@ impl ArgumentError {
             Self::UnknownFlag { nearest, .. } => {
                 nearest.as_ref().map(|name| format!("did you mean `-{name}`?"))
             }
+            Self::EmptyValue { .. } => {
+                Some("is a shell variable unset? To use the default, omit the flag".to_owned())
+            }
+            Self::EmptyArgument { .. } => Some("is a shell variable unset?".to_owned()),
+            Self::MisplacedFlag { .. } => {
+                Some("if it is not meant as a flag, put `--` before the first argument".to_owned())
+            }
+            Self::UnexpectedArgument { word, is_for_service: true } => {
+                Some(format!("`{}` selects one service", format_flag("service", word).trim_start()))
+            }
+            Self::UnexpectedArgument { is_for_service: false, .. } => {
+                Some("this command takes only flags, which `-help` lists".to_owned())
+            }
             Self::FlagBeforeCommand { .. }
             | Self::MissingValue { .. }
             | Self::InvalidBool { .. } => None,
@@ -82,7 +115,12 @@ impl ArgumentError {
             | Self::UnknownSubcommand { usage, .. }
             | Self::UnknownFlag { usage, .. }
             | Self::MissingValue { usage, .. } => Some(usage),
-            Self::FlagBeforeCommand { .. } | Self::InvalidBool { .. } => None,
+            Self::FlagBeforeCommand { .. }
+            | Self::InvalidBool { .. }
+            | Self::EmptyValue { .. }
+            | Self::EmptyArgument { .. }
+            | Self::MisplacedFlag { .. }
+            | Self::UnexpectedArgument { .. } => None,
         }
     }
 }

@@ -3,8 +3,7 @@
 //!
 //! Consul's flags have one or two dashes. A value follows after `=` or as the next argument, even
 //! if it starts with a dash. A switch can be disabled with `-x=false`. The first positional
-//! argument ends the flags, so `kv put key -1` writes `-1`, and `kv get x -stale` has two
-//! positional arguments.
+//! argument ends the flags, so `kv put key -1` writes `-1`, and `kv get x -stale` is an error.
 
 use std::ffi::{OsStr, OsString};
 
@@ -17,7 +16,11 @@ use crate::output::Output;
 
 mod error;
 
+mod slips;
+
 pub use crate::arguments::error::ArgumentError;
+use crate::arguments::slips::SlipGuard;
+pub use crate::arguments::slips::is_read_only_command;
 
 /// The action that a command line requests.
 #[derive(Debug, PartialEq, Eq)]
@@ -79,7 +82,7 @@ pub(super) fn rewrite_for_clap(
     let is_lictor_only =
         path == ["dig"] || (path.len() == 2 && path.first().is_some_and(|p| p == "dev"));
     let order = if is_lictor_only { FlagOrder::Anywhere } else { FlagOrder::FlagsFirst };
-    match rewrite_flags(arguments, command, order)? {
+    match rewrite_flags(arguments, command, &path.join(" "), order)? {
         Some(rest) => rewritten.extend(rest),
         None => return Ok(CommandLine::Help(path)),
     }
@@ -120,8 +123,8 @@ pub(super) fn reject_extra_args<T>(positionals: &[T]) -> Result<(), CliError> {
     }
 }
 
-/// Warns that positional arguments are ignored by a command that takes only flags. Consul ignores
-/// them silently.
+/// Warns that positional arguments are ignored by a read-only command that takes only flags. Consul
+/// ignores them silently.
 pub(super) fn warn_ignored_args(positionals: &[String], output: &mut Output) {
     if !positionals.is_empty() {
         output.print_diagnostic(&format!(
@@ -131,8 +134,7 @@ pub(super) fn warn_ignored_args(positionals: &[String], output: &mut Output) {
     }
 }
 
-/// Builds Consul's "Too many arguments" error, with a hint because the cause is often a flag after
-/// a positional argument.
+/// Builds Consul's "Too many arguments" error.
 pub(super) fn too_many_args_error(expected: &str, count: usize) -> CliError {
     CliError::with_hint(
         format!("Too many arguments (expected {expected}, got {count})"),
@@ -164,8 +166,10 @@ enum FlagKind {
 fn rewrite_flags(
     mut arguments: impl Iterator<Item = OsString>,
     command: &clap::Command,
+    command_name: &str,
     order: FlagOrder,
 ) -> Result<Option<Vec<OsString>>, ArgumentError> {
+    let guard = SlipGuard::new(command, command_name);
     let mut flags = Vec::new();
     let mut positionals = Vec::new();
     while let Some(argument) = arguments.next() {
@@ -179,6 +183,7 @@ fn rewrite_flags(
             positionals.push(argument);
             if order == FlagOrder::FlagsFirst {
                 positionals.extend(arguments.by_ref());
+                guard.check_flag_order(&positionals)?;
             }
             continue;
         };
@@ -187,16 +192,14 @@ fn rewrite_flags(
             return Ok(None);
         }
         match (lookup_flag_kind(&name, command)?, value) {
-            (FlagKind::Value, Some(value)) => flags.push(format_flag_with_value(&name, &value)),
-            (FlagKind::Value, None) => match arguments.next() {
-                Some(value) => flags.push(format_flag_with_value(&name, &value)),
-                None => {
-                    return Err(ArgumentError::MissingValue {
-                        flag: name,
-                        usage: render_usage(command),
-                    });
-                }
-            },
+            (FlagKind::Value, value) => {
+                let Some(value) = value.or_else(|| arguments.next()) else {
+                    let usage = render_usage(command);
+                    return Err(ArgumentError::MissingValue { flag: name, usage });
+                };
+                guard.check_value(&name, &value)?;
+                flags.push(format_flag_with_value(&name, &value));
+            }
             (FlagKind::Switch, value) => {
                 let on = parse_switch_value(&name, value.as_deref())?;
                 let flag = OsString::from(format!("--{name}"));
@@ -210,6 +213,7 @@ fn rewrite_flags(
             }
         }
     }
+    guard.check_positionals(&positionals)?;
     if !positionals.is_empty() {
         flags.push(OsString::from("--"));
     }

@@ -34,7 +34,20 @@ fn first_positional_ends_the_flags() {
 
 #[test]
 fn a_lone_dash_is_stdin() {
-    check("kv import - -stale", &expect!["kv import -- - -stale"]);
+    check("kv put key -", &expect!["kv put -- key -"]);
+    check("kv import -", &expect!["kv import -- -"]);
+}
+
+#[test]
+fn a_flag_after_an_argument_is_refused_unless_two_dashes_precede_it() {
+    check(
+        "kv put key -cas",
+        &expect![
+            "1 the flag -cas must come before the other arguments (if it is not meant as a flag, put `--` before the first argument)"
+        ],
+    );
+    check("kv put -- key -cas", &expect!["kv put -- key -cas"]);
+    check("lock key ls -n", &expect!["lock -- key ls -n"]);
 }
 
 #[test]

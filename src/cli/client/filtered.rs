@@ -22,6 +22,11 @@ impl AgentClient {
         self.is_filtered.get()
     }
 
+    /// Returns whether the last list of keys may be incomplete. Consul reports only the second cause.
+    pub(crate) fn may_lack_keys(&self) -> bool {
+        self.is_prefix_denied.get() || self.is_filtered.get()
+    }
+
     /// Returns whether it has printed the note.
     pub(crate) fn warn_if_prefix_denied(&self, output: &mut Output) -> bool {
         if self.is_prefix_denied.get() {

@@ -5,14 +5,14 @@ use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::http::{HINT_HEADER, PREFIX_DENIED_HEADER};
+use lictor_base::model::http::{AclMarks, FILTERED_HEADER, HINT_HEADER, PREFIX_DENIED_HEADER};
 use lictor_base::model::limits;
-use lictor_base::model::marker::UNKNOWN_PATH_MESSAGE;
 use lictor_base::model::report::consumers::TOOL_HEADER;
 use lictor_base::util::error_chain::root_cause_message;
 use lictor_base::util::redact::redact;
 use reqwest::Method;
 
+use crate::api::agent::AgentSelf;
 use crate::error::CliError;
 use crate::output::Output;
 
@@ -103,6 +103,7 @@ pub(super) struct HttpResponse {
     cause: Option<String>,
     /// Whether the request had an ACL token.
     has_token: bool,
+    pub(super) acl_marks: AclMarks,
     pub(super) body: Vec<u8>,
 }
 
@@ -118,11 +119,11 @@ impl HttpResponse {
         CliError::HttpStatus { context: context.to_owned(), code, body, cause, has_token }
     }
 
-    /// Returns the body, or `None` for a 404 with an empty body or for an unknown path. Any other
-    /// status except 200 is an error.
+    /// Returns the body, or `None` if the agent reports that no key matches. Any other
+    /// status except 200 is an error. The 404 for an unknown path has no index, whether it comes
+    /// from an agent or from a proxy.
     pub(super) fn into_optional_body(self, context: &str) -> Result<Option<Vec<u8>>, CliError> {
-        let is_unknown_path = self.body == UNKNOWN_PATH_MESSAGE.as_bytes();
-        if self.status == 404 && (self.body.is_empty() || is_unknown_path) {
+        if self.status == 404 && self.body.is_empty() && self.index > 0 {
             return Ok(None);
         }
         self.into_body(context).map(Some)
@@ -179,9 +180,13 @@ impl AgentClient {
                 "warning: -rpc-addr is ignored: commands use the HTTP API (-http-addr)",
             );
         }
-        // Strip a trailing `\r`, which an environment file with Windows line endings leaves after
-        // each value.
-        let env = |name: &str| Some(std::env::var(name).ok()?.trim_end_matches('\r').to_owned());
+        // Strip the line ending that a secret store or an environment file from Windows leaves after
+        // a value.
+        let env = |name: &str| {
+            Some(
+                std::env::var_os(name)?.to_string_lossy().trim_end_matches(['\r', '\n']).to_owned(),
+            )
+        };
         let endpoint = endpoint::resolve_endpoint(flags, &env)?;
         if let Some(file) = &endpoint.empty_token_file {
             output.print_diagnostic(&format!("warning: the token file {file} is empty"));
@@ -209,11 +214,30 @@ impl AgentClient {
 
     /// Sends a request and returns the response body. Any status other than 200 is an error.
     pub(super) fn fetch(&self, request: &ApiRequest<'_>) -> Result<Vec<u8>, CliError> {
+        if request.method != Method::GET && request.path.starts_with("/v1/agent/") {
+            self.require_local_datacenter()?;
+        }
         self.block_on(self.send(request))?.into_body(request.context)
     }
 
-    /// Sends a request and returns the response body, or `None` if the resource does not exist
-    /// (404).
+    /// Refuses a `-datacenter` other than the agent's, for an action that would ignore the flag.
+    /// The check needs `agent:read`, and passes without it.
+    pub(super) fn require_local_datacenter(&self) -> Result<(), CliError> {
+        let Some(requested) = &self.datacenter else { return Ok(()) };
+        let request = ApiRequest::get("Error querying Consul agent", "/v1/agent/self");
+        let local = self.try_fetch_json(&request).map(|it: AgentSelf| it.config.datacenter);
+        match local.filter(|local| !local.eq_ignore_ascii_case(requested)) {
+            Some(local) => Err(CliError::with_hint(
+                format!(
+                    "The agent belongs to {local}, and this command cannot reach other datacenters"
+                ),
+                format!("select an agent of {requested} with -http-addr or CONSUL_HTTP_ADDR"),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Sends a request and returns the response body, or `None` if no key matches.
     pub(super) fn fetch_if_exists(
         &self,
         request: &ApiRequest<'_>,
@@ -380,7 +404,12 @@ impl AgentClient {
         }
         let (status, cause) = (response.status().as_u16(), hint_header(&response));
         let has_token = self.endpoint.token.as_ref().is_some_and(|token| !token.is_empty());
-        Ok(HttpResponse { status, index, has_leader, cause, has_token, body })
+        let acl_marks = AclMarks {
+            is_prefix_denied: response.headers().contains_key(PREFIX_DENIED_HEADER),
+            is_filtered: response.headers().contains_key(FILTERED_HEADER),
+            has_token,
+        };
+        Ok(HttpResponse { status, index, has_leader, cause, has_token, acl_marks, body })
     }
 
     fn remember_if_acl_filtered(&self, response: &reqwest::Response) {
@@ -445,9 +474,6 @@ pub(super) fn decode_json<T: serde::de::DeserializeOwned>(
 fn hint_header(response: &reqwest::Response) -> Option<String> {
     response.headers().get(HINT_HEADER)?.to_str().ok().map(str::to_owned)
 }
-
-/// Response header that reports whether ACLs filtered the results.
-const FILTERED_HEADER: &str = "X-Consul-Results-Filtered-By-ACLs";
 
 /// Help heading of [`ClientFlags`]. The `help` module uses it to recognize these flags.
 pub(super) const CONNECTION_HEADING: &str = "HTTP API Options";

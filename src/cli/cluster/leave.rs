@@ -2,7 +2,6 @@
 
 use clap::Args;
 
-use crate::arguments::reject_extra_args;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::error::CliError;
 use crate::output::Output;
@@ -10,18 +9,13 @@ use crate::output::Output;
 /// Flags of `lictor leave` and `lictor operator start-over`.
 #[derive(Args)]
 pub(crate) struct Flags {
-    /// Positional arguments, which are rejected.
-    #[arg(hide = true)]
-    operands: Vec<String>,
     /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 impl Flags {
-    /// Rejects positional arguments, then creates the client.
     pub(crate) fn open_client(&self, output: &mut Output) -> Result<AgentClient, CliError> {
-        reject_extra_args(&self.operands)?;
         AgentClient::new(&self.client, output)
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use lictor_base::model::config::watch::{KV_ROUTE, WatchProgress, WatchQuery};
+use lictor_base::model::http::LIST_DENIED_MESSAGE;
 use lictor_base::model::report::problem_watch::{
     POLL_INTERVAL, POLL_TIMEOUT, build_failure_overview,
 };
@@ -21,7 +22,8 @@ use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json, endpoint}
 use crate::coordination::kv::key_url_path;
 use crate::error::CliError;
 use crate::output::Output;
-use crate::process::child::{self, ChildProcess, ShellFlags};
+use crate::process::child::{self, ChildProcess};
+use crate::process::program::{Program, ShellFlags};
 use crate::process::signals::SignalListener;
 
 /// Flags of `lictor watch`.
@@ -67,15 +69,19 @@ pub(crate) struct Flags {
 
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let query = watch_query_from_flags(flags)?;
+    let handler = match flags.child.as_slice() {
+        [] => None,
+        words => Some(flags.start.parse_program(words)?),
+    };
     let client = AgentClient::for_blocking_queries(&flags.client, output)?;
-    client.block_on(watch_loop(&client, &query, flags, output))
+    client.block_on(watch_loop(&client, &query, handler.as_ref(), output))
 }
 
 /// Repeats the blocking query until a signal arrives or the handler program fails.
 async fn watch_loop(
     client: &AgentClient,
     query: &WatchQuery,
-    flags: &Flags,
+    handler: Option<&Program>,
     output: &mut Output,
 ) -> Result<(), CliError> {
     let mut signals = SignalListener::install()?;
@@ -108,6 +114,7 @@ async fn watch_loop(
             Err(error @ CliError::Unreachable { .. }) if progress.previous.is_none() => {
                 return Err(error);
             }
+            Err(error @ CliError::Message(_)) if handler.is_none() => return Err(error),
             Err(error) => {
                 failures += 1;
                 let wait = retry_delay(failures);
@@ -124,10 +131,8 @@ async fn watch_loop(
         failures = 0;
         has_warned = has_warned || client.warn_if_prefix_denied(output);
         let Some(data) = progress.advance_and_extract_changes(query, next, value) else { continue };
-        if flags.child.is_empty() {
-            return output.print_json_indented(&data, "    ");
-        }
-        let Some(status) = run_handler(&data, next, flags, &mut signals).await? else {
+        let Some(handler) = handler else { return output.print_json_indented(&data, "    ") };
+        let Some(status) = run_handler(&data, next, handler, &mut signals).await? else {
             return Ok(());
         };
         if let Some(failure) = child::describe_failed_exit(status) {
@@ -160,8 +165,10 @@ async fn fetch_watched_data(
 ) -> Result<(u64, Value), CliError> {
     let answer = client.send(request).await?;
     let index = answer.index;
+    let marks = answer.acl_marks;
     let value = match answer.into_optional_body(ERROR_CONTEXT)? {
         Some(body) => decode_json(ERROR_CONTEXT, &body)?,
+        None if marks.may_hide_keys() => return Err(CliError::message(LIST_DENIED_MESSAGE)),
         None => Value::Null,
     };
     Ok((index.max(1), value))
@@ -172,10 +179,10 @@ async fn fetch_watched_data(
 async fn run_handler(
     value: &Value,
     index: u64,
-    flags: &Flags,
+    handler: &Program,
     signals: &mut SignalListener,
 ) -> Result<Option<ExitStatus>, CliError> {
-    let mut command = flags.start.build_command(&flags.child);
+    let mut command = handler.build_command();
     command.env("CONSUL_INDEX", index.to_string());
     let mut running = ChildProcess::spawn(&mut command, Stdio::piped())?;
     let stdin = running.take_stdin();

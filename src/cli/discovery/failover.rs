@@ -1,8 +1,11 @@
-//! Implements `lictor failover`, which reports on the services that use `failback = false`.
+//! Implements `lictor failover`, which reports on the services that use `failback = false`, and
+//! releases their holds.
 
 use clap::{Args, Subcommand};
 use lictor_base::model::failover::{FailoverReport, FailoverRole, ReportedInstance};
+use lictor_base::model::limits::RERUN_WAIT_MAX;
 use lictor_base::model::name::NodeName;
+use lictor_base::model::time::GoDuration;
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::discovery::maint::explain_missing_endpoint;
@@ -22,6 +25,11 @@ pub(crate) enum FailoverCommand {
     /// Lists the role of each instance
     #[command(after_help = "lictor failover list\nlictor failover list -format json")]
     List(ListingFlags),
+    /// Ends the hold of an old primary, so that it resolves by its priority again
+    #[command(
+        after_help = "lictor failover release -node db1 -service pg\nlictor failover release -node db1 -service pg -token-file deploy.token"
+    )]
+    Release(InstanceFlags),
     /// Exits with 0 if a standby has replaced an instance, with 2 if not, and with 1 after an error
     #[command(
         after_help = "lictor failover replaced -node db1 -service pg\nlictor failover replaced -node db1 -service pg -by db2"
@@ -40,27 +48,42 @@ pub(crate) struct ConfirmFlags {
     client: ClientFlags,
 }
 
-/// Flags of `lictor failover replaced`.
+/// Flags that select an old primary.
 #[derive(Args)]
-pub(crate) struct ReplacedFlags {
+pub(crate) struct InstanceFlags {
     /// Node of the old primary
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Service ID of the old primary
     #[arg(long, value_name = "ID")]
     service: Option<String>,
-    /// Also requires that this node alone has taken over
-    #[arg(long, value_name = "NODE", value_parser = NodeName::new)]
-    by: Option<NodeName>,
     /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
+}
+
+impl InstanceFlags {
+    fn node_and_id(&self) -> Result<(&str, &str), CliError> {
+        let instance = self.node.as_deref().zip(self.service.as_deref());
+        instance.ok_or_else(|| CliError::message("-node and -service are required"))
+    }
+}
+
+/// Flags of `lictor failover replaced`.
+#[derive(Args)]
+pub(crate) struct ReplacedFlags {
+    /// Also requires that this node alone has taken over
+    #[arg(long, value_name = "NODE", value_parser = NodeName::new)]
+    by: Option<NodeName>,
+    #[command(flatten)]
+    instance: InstanceFlags,
 }
 
 pub(crate) fn run(command: &FailoverCommand, output: &mut Output) -> Result<(), CliError> {
     match command {
         FailoverCommand::Confirm(flags) => confirm(flags, output),
         FailoverCommand::List(flags) => list(flags, output),
+        FailoverCommand::Release(flags) => release(flags, output),
         FailoverCommand::Replaced(flags) => test_replaced(flags, output),
     }
 }
@@ -107,11 +130,29 @@ fn list(flags: &ListingFlags, output: &mut Output) -> Result<(), CliError> {
     Ok(())
 }
 
-fn test_replaced(flags: &ReplacedFlags, output: &mut Output) -> Result<(), CliError> {
-    let Some((node, id)) = flags.node.as_deref().zip(flags.service.as_deref()) else {
-        return Err(CliError::message("-node and -service are required"));
-    };
+fn release(flags: &InstanceFlags, output: &mut Output) -> Result<(), CliError> {
+    let (node, id) = flags.node_and_id()?;
     let client = AgentClient::new(&flags.client, output)?;
+    let request =
+        ApiRequest::put("Error releasing the hold", format!("{PATH}/release"), Vec::new())
+            .with_param("node", Some(node.to_owned()))
+            .with_param("service", Some(id.to_owned()))
+            .with_param("rerun-wait", Some(GoDuration(RERUN_WAIT_MAX).to_string()));
+    let subject = format!("instance {id:?} on node {node:?}");
+    let was_held = client.fetch_json::<bool>(&request);
+    if !was_held.map_err(|error| explain_missing_endpoint(&client, error))? {
+        return Err(CliError::with_hint(
+            format!("The {subject} has no hold"),
+            "`lictor failover list` shows the role of each instance",
+        ));
+    }
+    let effect = describe_release(&client, node, id).map(|it| format!("; {it}"));
+    output.print_line(&format!("Released the hold of {subject}{}", effect.unwrap_or_default()))
+}
+
+fn test_replaced(flags: &ReplacedFlags, output: &mut Output) -> Result<(), CliError> {
+    let (node, id) = flags.instance.node_and_id()?;
+    let client = AgentClient::new(&flags.instance.client, output)?;
     let reports = fetch_reports(
         &client,
         &ApiRequest::get(LIST_CONTEXT, PATH).with_param("consistent", None),
@@ -140,7 +181,7 @@ fn test_replaced(flags: &ReplacedFlags, output: &mut Output) -> Result<(), CliEr
 }
 
 /// Describes the effect on DNS after the hold of an instance has ended.
-pub(crate) fn describe_release(client: &AgentClient, node: &str, id: &str) -> Option<String> {
+fn describe_release(client: &AgentClient, node: &str, id: &str) -> Option<String> {
     let reports: Vec<FailoverReport> =
         client.try_fetch_json(&ApiRequest::get(LIST_CONTEXT, PATH))?;
     let Some((report, instance)) = find_instance(&reports, node, id) else {

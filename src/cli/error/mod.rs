@@ -238,9 +238,10 @@ fn hint_for_http_status(code: u16, body: &str, has_token: bool) -> Option<&'stat
         403 if body.contains(PERMISSION_DENIED) => Some(
             "`lictor acl why KIND:ACCESS NAME`, with the same token, shows the rule that decides",
         ),
-        404 if body.is_empty() || body == UNKNOWN_PATH_MESSAGE => {
-            Some("the agent or its server may be an older version without this feature")
-        }
+        404 if body.is_empty() || body == UNKNOWN_PATH_MESSAGE => Some(
+            "check that the agent's address has no path, such as `/v1`; otherwise the agent \
+                 or its server may be an older version without this feature",
+        ),
         413 => Some(
             "the servers' `limits.kv_max_value_size` limits the size of a value, 512 KiB by default",
         ),

@@ -35,6 +35,7 @@ fn only_flags_lose_a_dash() {
 
 #[test]
 fn every_command_has_two_valid_examples() {
+    let word = regex::Regex::new(r#""[^"]*"|'[^']*'|\S+"#).unwrap();
     let tree = command_tree();
     let mut commands = vec![&tree];
     while let Some(command) = commands.pop() {
@@ -51,8 +52,9 @@ fn every_command_has_two_valid_examples() {
         for example in examples {
             // Approximate the shell's word splitting, as far as the examples need it.
             let words = example.split("lictor ").nth(1).unwrap_or_default().split([')', '|', '>']);
-            let words = words.take(1).flat_map(str::split_whitespace);
-            let words = words.map(|word| word.trim_matches('"').into());
+            let line = words.take(1).collect::<String>();
+            let words =
+                word.find_iter(&line).map(|it| it.as_str().trim_matches(['"', '\'']).into());
             let words = std::iter::once("lictor".into()).chain(words).collect();
             let Ok(CommandLine::Run(parsed)) = rewrite_for_clap(words, &tree) else {
                 panic!("{example} is refused")

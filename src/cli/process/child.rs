@@ -1,11 +1,8 @@
 //! Runs and supervises the child process of a CLI command.
 
-use std::ffi::{OsStr, OsString};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 
-use clap::{ArgAction, Args};
-use lictor_base::platform::process::shell;
 use lictor_base::platform::spawn::spawn_program;
 use nix::sys::signal::{Signal, kill, raise};
 use nix::unistd::Pid;
@@ -14,34 +11,6 @@ use tokio::process::{Child, ChildStdin, Command};
 use crate::error::CliError;
 use crate::process::guard::ProcessGuard;
 use crate::process::tree::{self, ProcessTree};
-
-/// Flags of the commands that run a program.
-#[derive(Args)]
-pub(crate) struct ShellFlags {
-    /// Runs the program through $SHELL
-    #[arg(long, value_name = "true|false", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true")]
-    shell: bool,
-}
-
-impl ShellFlags {
-    pub(crate) fn uses_shell(&self) -> bool {
-        self.shell
-    }
-
-    /// Builds the command that runs `args`, either joined into one shell command line or as a
-    /// program with arguments.
-    pub(crate) fn build_command(&self, args: &[OsString]) -> Command {
-        if self.shell {
-            let mut command = Command::new(shell());
-            command.arg("-c").arg(args.join(OsStr::new(" ")));
-            return command;
-        }
-        let mut args = args.iter();
-        let mut command = Command::new(args.next().cloned().unwrap_or_default());
-        command.args(args);
-        command
-    }
-}
 
 /// A child process that is terminated, along with its descendants, when the CLI command exits for
 /// any reason.

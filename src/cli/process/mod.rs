@@ -2,5 +2,6 @@
 
 pub(crate) mod child;
 pub(crate) mod guard;
+pub(crate) mod program;
 pub(crate) mod signals;
 pub(crate) mod tree;

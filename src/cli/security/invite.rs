@@ -8,7 +8,6 @@ use lictor_base::model::cluster::invitation::{Invitation, JOIN_TOKEN_ID_DIGITS, 
 use lictor_base::model::name::NodeName;
 
 use crate::api::enrolment::{CreatedJoinToken, JoinTokenEntry, role_label, services_label};
-use crate::arguments::reject_extra_args;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cluster::operator::validate_duration;
 use crate::error::CliError;
@@ -42,16 +41,12 @@ pub(crate) struct Flags {
     /// Revokes a join token, given its ID or the token itself
     #[arg(long, value_name = "ID")]
     revoke: Option<String>,
-    /// Positional arguments, which are rejected.
-    #[arg(hide = true)]
-    operands: Vec<String>,
     /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    reject_extra_args(&flags.operands)?;
     reject_conflicting_flags(flags)?;
     let client = AgentClient::new(&flags.client, output)?;
     match &flags.revoke {

@@ -10,7 +10,6 @@ use serde_json::json;
 
 use crate::api::agent::AgentMember;
 use crate::api::operator::KeyringResponse;
-use crate::arguments::warn_ignored_args;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::error::CliError;
 use crate::output::Output;
@@ -41,13 +40,9 @@ pub(crate) struct Flags {
     relay_factor: u8,
     #[command(flatten)]
     client: ClientFlags,
-    /// Positional arguments, which are ignored with a warning.
-    #[arg(hide = true)]
-    operands: Vec<String>,
 }
 
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.operands, output);
     let changes = [
         (&flags.install, Method::POST, "Installing new gossip encryption key..."),
         (&flags.choose, Method::PUT, "Changing primary gossip encryption key..."),

@@ -15,7 +15,6 @@ use lictor_base::util::error_chain::format_error_chain;
 use tokio::time::{sleep, timeout};
 
 use crate::agent::debug::bundle::DebugBundle;
-use crate::arguments::reject_extra_args;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
 use crate::error::CliError;
 use crate::output::Output;
@@ -40,15 +39,11 @@ pub(crate) struct Flags {
     /// Captures only this part; may be repeated
     #[arg(long, value_name = "PART", value_parser = ["agent", "host", "cluster", "members", "history", "logs", "metrics", "tasks", "pprof"])]
     capture: Vec<String>,
-    /// Positional arguments, which are rejected.
-    #[arg(hide = true)]
-    operands: Vec<String>,
     #[command(flatten)]
     client: ClientFlags,
 }
 
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    reject_extra_args(&flags.operands)?;
     let client = AgentClient::new_without_timeout(&flags.client, output)?;
     let path = flags
         .output

@@ -152,15 +152,16 @@ fn resolve_token(
     flags: &ClientFlags,
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Result<(Option<String>, Option<String>), CliError> {
-    if flags.token.is_some() {
-        return Ok((flags.token.clone(), None));
+    if let Some(token) = &flags.token {
+        return Ok((Some(parse_token(token, "-token")?), None));
     }
     let from_env = || env("CONSUL_HTTP_TOKEN");
     let file = match &flags.token_file {
         Some(file) => file.clone(),
         None => match (from_env(), env("CONSUL_HTTP_TOKEN_FILE")) {
             (None, Some(file)) => file,
-            (token, _) => return Ok((token, None)),
+            (None, None) => return Ok((None, None)),
+            (Some(token), _) => return Ok((Some(parse_token(&token, "CONSUL_HTTP_TOKEN")?), None)),
         },
     };
     let refused = |source: &dyn std::fmt::Display| {
@@ -172,8 +173,22 @@ fn resolve_token(
     let text = text::decode(&bytes).map_err(|error| refused(&format!("{file}: {error}")))?;
     Ok(match text.trim() {
         "" => (None, Some(file)),
-        token => (Some(token.to_owned()), None),
+        token => (Some(parse_token(token, &format!("the file {file}"))?), None),
     })
+}
+
+/// Trims a token, and refuses one that an HTTP header cannot carry. The error omits the token.
+fn parse_token(text: &str, source: &str) -> Result<String, CliError> {
+    let token = text.trim();
+    match token.chars().find(|it| !matches!(it, ' '..='~')) {
+        Some(character) => Err(CliError::with_hint(
+            format!(
+                "the ACL token in {source} is invalid: it contains the character {character:?}"
+            ),
+            "give only the token's SecretID, on one line and without quotation marks",
+        )),
+        None => Ok(token.to_owned()),
+    }
 }
 
 fn parse_bool_env_var(

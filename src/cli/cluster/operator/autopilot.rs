@@ -8,7 +8,6 @@ use lictor_base::model::time::parse_duration;
 use serde_json::{Map, Value};
 
 use crate::api::operator::AutopilotState;
-use crate::arguments::warn_ignored_args;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
 use crate::error::CliError;
 use crate::listing::ListingFlags;
@@ -77,9 +76,6 @@ pub(crate) struct SetConfigFlags {
     /// Accepted for compatibility with Consul
     #[arg(long, hide = true)]
     upgrade_version_tag: Option<String>,
-    /// Positional arguments, which are ignored with a warning.
-    #[arg(hide = true)]
-    operands: Vec<String>,
     /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
@@ -112,7 +108,6 @@ fn get_config(flags: &GetConfigFlags, output: &mut Output) -> Result<(), CliErro
 /// Updates the given settings with a CAS, which fails if another client changed the configuration
 /// in the meantime.
 fn set_config(flags: &SetConfigFlags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.operands, output);
     let client = AgentClient::new(&flags.client, output)?;
     let request = ApiRequest::get("Error querying Autopilot configuration", CONFIGURATION_PATH);
     let mut settings: Map<String, Value> = client.fetch_json(&request)?;

@@ -3,7 +3,6 @@
 use clap::{Args, Subcommand};
 
 use crate::api::operator::RaftConfiguration;
-use crate::arguments::warn_ignored_args;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::error::CliError;
 use crate::listing::ListingFlags;
@@ -47,9 +46,6 @@ pub(crate) struct RemovePeerFlags {
     /// ID of the server to remove
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Positional arguments, which are ignored with a warning.
-    #[arg(hide = true)]
-    operands: Vec<String>,
     /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
@@ -61,9 +57,6 @@ pub(crate) struct TransferLeaderFlags {
     /// ID of the new leader; any other server by default
     #[arg(long, value_name = "ID")]
     id: Option<String>,
-    /// Positional arguments, which are ignored with a warning.
-    #[arg(hide = true)]
-    operands: Vec<String>,
     /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
@@ -93,7 +86,6 @@ fn list_peers(flags: &ListPeersFlags, output: &mut Output) -> Result<(), CliErro
 }
 
 fn remove_peer(flags: &RemovePeerFlags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.operands, output);
     let context = "Error removing peer";
     let refused = |message: &str| Err(CliError::Message(format!("{context}: {message}")));
     let (kind, peer) = match (&flags.address, &flags.id) {
@@ -109,7 +101,6 @@ fn remove_peer(flags: &RemovePeerFlags, output: &mut Output) -> Result<(), CliEr
 }
 
 fn transfer_leader(flags: &TransferLeaderFlags, output: &mut Output) -> Result<(), CliError> {
-    warn_ignored_args(&flags.operands, output);
     let client = AgentClient::new(&flags.client, output)?;
     let path = "/v1/operator/raft/transfer-leader";
     let mut request = ApiRequest::put("Error transferring leadership", path, vec![]);

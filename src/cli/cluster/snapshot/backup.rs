@@ -1,6 +1,7 @@
 //! Implements `lictor snapshot backup`, which saves a file that `lictor operator recover` can use,
 //! and deletes the same cluster's oldest ones.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::num::NonZeroUsize;
 use std::os::unix::fs::DirBuilderExt as _;
@@ -23,7 +24,7 @@ use crate::output::Output;
 /// Flags of `lictor snapshot backup`.
 #[derive(Args)]
 pub(crate) struct Flags {
-    /// Number of this cluster's backups to keep
+    /// Keeps this many of the cluster's backups, and the newest one of each of this many days
     #[arg(long, value_name = "NUMBER", default_value = "14")]
     keep: NonZeroUsize,
     /// Makes `lictor status` warn unless another backup with this flag succeeds within this time
@@ -44,8 +45,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     created.map_err(io_error_with_context(&format!("Error creating {}", directory.display())))?;
     // With UTC, the names sort by age even when daylight saving time ends.
     let now = Now(0).after(UNIX_EPOCH.elapsed().unwrap_or_default());
-    let time = now.to_string().replace(['-', ':'], "");
-    let saved = directory.join(format!("lictor-{time}.snap"));
+    let saved = directory.join(backup_name(now));
     let request = ApiRequest::get(SAVE_ERROR_CONTEXT, "/v1/snapshot").with_param("recovery", None);
     let meta = save_and_report(&client, &request, &saved, output)?;
     if meta.recovery.is_none() {
@@ -59,8 +59,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 
     let OlderFiles { own, foreign_count, partial } =
         list_older_files(directory, &saved, &meta).map_err(CliError::File)?;
-    let excess = (own.len() + 1).saturating_sub(flags.keep.get());
-    for path in own.iter().take(excess).chain(&partial) {
+    for path in select_expired(&own, flags.keep, now).into_iter().chain(&partial) {
         fs::remove_file(path).map_err(CliError::File)?;
         output.print_text(&format!("Deleted {}", path.display()))?;
     }
@@ -72,6 +71,30 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         ));
     }
     Ok(())
+}
+
+fn backup_name(time: Now) -> String {
+    format!("lictor-{}.snap", time.to_string().replace(['-', ':'], ""))
+}
+
+/// Returns the backups that are neither among the `keep` newest ones, nor the newest one of any of
+/// the last `keep` days. `older` is sorted by age, and lacks the backup that was saved at `now`.
+fn select_expired(older: &[PathBuf], keep: NonZeroUsize, now: Now) -> Vec<&PathBuf> {
+    // The part of a name before the time of day sorts like its date.
+    let day_of = |name: &str| name.split('T').next().unwrap_or_default().to_owned();
+    let earlier_days = u32::try_from(keep.get() - 1).unwrap_or(u32::MAX);
+    let first_day = day_of(&backup_name(now.before(DAY.saturating_mul(earlier_days))));
+    let mut covered_days = BTreeSet::from([day_of(&backup_name(now))]);
+    let mut expired = Vec::new();
+    for (rank, path) in older.iter().rev().enumerate() {
+        let day = day_of(&path.file_name().unwrap_or_default().to_string_lossy());
+        let is_newest_of_day = day >= first_day && covered_days.insert(day);
+        if rank + 1 >= keep.get() && !is_newest_of_day {
+            expired.push(path);
+        }
+    }
+    expired.reverse();
+    expired
 }
 
 /// A failure is only a warning, because the backup itself needs no access to keys.
@@ -143,6 +166,8 @@ fn is_superseded(old: &ArchiveMeta, new: &ArchiveMeta) -> bool {
     is_same_cluster && old.index <= new.index
 }
 
+const DAY: Duration = Duration::from_secs(86_400);
+
 const DOWNLOAD_IDLE_MAX: Duration = Duration::from_secs(3_600);
 
 #[cfg(test)]
@@ -161,6 +186,24 @@ mod tests {
             gossip_keys: Vec::new(),
         });
         ArchiveMeta { recovery, ..ArchiveMeta::new(index, 1, 0, vec![server]) }
+    }
+
+    #[test]
+    fn the_newest_backup_of_each_recent_day_survives_a_burst() {
+        // 1970-01-10 at noon.
+        let now = Now(0).after(DAY * 19 / 2);
+        let older = ["07T0300", "08T0300", "08T0400", "09T0300", "10T1000", "10T1100", "10T1159"]
+            .map(|time| PathBuf::from(format!("/Tmp/lictor-197001{time}00Z.snap")));
+        for (keep, expected) in [
+            (1, &[0, 1, 2, 3, 4, 5, 6][..]),
+            (2, &[0, 1, 2, 4, 5]),
+            (3, &[0, 1, 4]),
+            (4, &[1]),
+            (usize::MAX, &[]),
+        ] {
+            let expected: Vec<_> = expected.iter().map(|index| &older[*index]).collect();
+            assert_eq!(select_expired(&older, NonZeroUsize::new(keep).unwrap(), now), expected);
+        }
     }
 
     #[test]

@@ -87,10 +87,12 @@ pub(crate) struct RestoreFlags {
 /// Flags shared by all commands that restore a snapshot.
 #[derive(Args)]
 pub(crate) struct RestoreOptions {
-    /// Restores even if the snapshot is from Consul Enterprise or another datacenter, or overwrites
-    /// data written since the last restore
+    /// Restores even if the snapshot is from another cluster, and this one has data of its own
     #[arg(long)]
     force: bool,
+    /// Restores without saving the current state first, for a leader that has no room for it
+    #[arg(long)]
+    no_undo: bool,
     /// Also restores the tokens that were deleted in this cluster
     #[arg(long)]
     revive_tokens: bool,
@@ -208,6 +210,7 @@ pub(crate) fn upload_snapshot(
 ) -> Result<(), CliError> {
     let mut request = ApiRequest::put("Error restoring snapshot", "/v1/snapshot", vec![]);
     request.query.extend(options.force.then_some(("force", None)));
+    request.query.extend(options.no_undo.then_some(("no-undo", None)));
     request.query.extend(options.revive_tokens.then_some(("revive-tokens", None)));
     request.query.extend(options.grace.map(|time| ("grace", Some(GoDuration(time).to_string()))));
     let skipped = client.upload(&request, snapshot)?;

@@ -19,14 +19,13 @@ use lictor_base::model::session::{SessionBehavior, SessionId};
 use lictor_base::model::time::parse_duration;
 
 use crate::api::IdResponse;
-use crate::api::agent::AgentSelf;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
 use crate::coordination::exec::monitor::JobMonitor;
 use crate::coordination::kv::key_url_path;
 use crate::coordination::session::CliSession;
 use crate::error::CliError;
 use crate::output::Output;
-use crate::process::child::ShellFlags;
+use crate::process::program::ShellFlags;
 use crate::process::signals::SignalListener;
 
 mod monitor;
@@ -58,7 +57,7 @@ pub(crate) struct Flags {
     /// Prints each step
     #[arg(long)]
     verbose: bool,
-    /// The program and its arguments; `-` runs the script on standard input
+    /// The program and its arguments, which are joined for the shell as by ssh; `-` runs the script on standard input
     #[arg(value_name = "PROGRAM")]
     words: Vec<String>,
     /// Connection flags.
@@ -74,9 +73,8 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     // Stale reads could miss updates from the agents.
     let client = ClientFlags { stale: false, ..flags.client.clone() };
     let client = AgentClient::for_blocking_queries(&client, output)?;
-    if let Some(datacenter) = &flags.client.datacenter {
-        ensure_local_datacenter(datacenter, &client)?;
-    }
+    // The event would not reach the agents of another datacenter.
+    client.require_local_datacenter()?;
     client.block_on(async {
         // Install the signal handlers before creating the session, so that Ctrl-C cannot end this
         // process without destroying the session.
@@ -115,26 +113,13 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     })
 }
 
-/// Rejects a remote datacenter, because the event would not reach its agents.
-fn ensure_local_datacenter(datacenter: &str, client: &AgentClient) -> Result<(), CliError> {
-    let request = ApiRequest::get("Error querying Consul agent", "/v1/agent/self");
-    let local = client.fetch_json::<AgentSelf>(&request)?.config.datacenter;
-    if local.eq_ignore_ascii_case(datacenter) {
-        return Ok(());
-    }
-    let message =
-        format!("The agent belongs to {local}, and `exec` cannot reach other datacenters");
-    let hint = format!("select an agent of {datacenter} with -http-addr or CONSUL_HTTP_ADDR");
-    Err(CliError::WithHint { message, hint })
-}
-
 /// Builds the job for the agents from the arguments, or from a script on stdin.
 fn build_remote_job(flags: &Flags) -> Result<RemoteJob, CliError> {
     let wait_ns = i64::try_from(flags.wait.as_nanos()).unwrap_or(i64::MAX);
     let job = RemoteJob { wait_ns, ..RemoteJob::default() };
     let is_script = matches!(flags.words.as_slice(), [word] if word == "-");
     match flags.words.as_slice() {
-        _ if is_script && !flags.start.uses_shell() => {
+        _ if is_script && !flags.start.allows_shell() => {
             let message = "Cannot configure -shell=false when reading from stdin";
             Err(CliError::message(message))
         }
@@ -150,7 +135,7 @@ fn build_remote_job(flags: &Flags) -> Result<RemoteJob, CliError> {
             }
         }
         words if words.iter().all(String::is_empty) => Err(missing_command_error()),
-        words if flags.start.uses_shell() => Ok(RemoteJob { command: words.join(" "), ..job }),
+        words if flags.start.allows_shell() => Ok(RemoteJob { command: words.join(" "), ..job }),
         words => Ok(RemoteJob { args: words.to_vec(), ..job }),
     }
 }

@@ -13,7 +13,11 @@ mod put;
 
 mod delete;
 
-mod transfer;
+mod export;
+
+mod import;
+
+mod export_file;
 
 /// Subcommands of `lictor kv`.
 #[derive(Subcommand)]
@@ -29,10 +33,10 @@ pub(crate) enum KvCommand {
     Delete(delete::Flags),
     /// Exports the keys under a prefix as JSON
     #[command(after_help = "lictor kv export app/ > app.json\nlictor kv export")]
-    Export(transfer::ExportFlags),
+    Export(export::Flags),
     /// Imports keys from JSON
     #[command(after_help = "lictor kv import @app.json\nlictor kv import -prefix copy/ -")]
-    Import(transfer::ImportFlags),
+    Import(import::Flags),
 }
 
 pub(crate) fn run(command: &KvCommand, output: &mut Output) -> Result<(), CliError> {
@@ -40,8 +44,8 @@ pub(crate) fn run(command: &KvCommand, output: &mut Output) -> Result<(), CliErr
         KvCommand::Get(flags) => get::run(flags, output),
         KvCommand::Put(flags) => put::run(flags, output),
         KvCommand::Delete(flags) => delete::run(flags, output),
-        KvCommand::Export(flags) => transfer::export(flags, output),
-        KvCommand::Import(flags) => transfer::import(flags, output),
+        KvCommand::Export(flags) => export::run(flags, output),
+        KvCommand::Import(flags) => import::run(flags, output),
     }
 }
 

@@ -37,7 +37,7 @@ pub(crate) struct Flags {
     #[arg(long)]
     release: bool,
     /// The session for `-acquire` and `-release`
-    #[arg(long, value_name = "ID", default_value = "")]
+    #[arg(long, value_name = "ID", default_value = "", hide_default_value = true)]
     session: String,
     /// KEY and VALUE; `@file` reads a file, `-` stdin
     #[arg(value_name = "KEY [VALUE]")]
@@ -66,22 +66,12 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         )));
     }
     let value = if flags.base64 { decode_value(&value)? } else { value };
-    // Accept `-modify-index=0`, which means "only if the key does not exist". Consul's CLI treats 0
-    // as unset.
-    if flags.cas && flags.modify_index.is_none() {
-        return Err(CliError::message("Must specify -modify-index with -cas!"));
-    }
-    if (flags.acquire || flags.release) && flags.session.is_empty() {
-        return Err(CliError::message(
-            "Error! Missing -session (required with -acquire and -release)",
-        ));
-    }
+    let condition = WriteCondition::from_flags(flags)?;
     let client = AgentClient::new(&flags.client, output)?;
     let mut request = ApiRequest::put(ERROR_CONTEXT, key_url_path(key)?, value);
     if let Some(number) = flags.number {
         request = request.with_param("flags", Some(number.to_string()));
     }
-    let condition = WriteCondition::from_flags(flags);
     match condition {
         WriteCondition::Cas => {
             let index = flags.modify_index.unwrap_or_default().to_string();
@@ -124,14 +114,29 @@ enum WriteCondition {
 }
 
 impl WriteCondition {
-    /// Selects the write condition from `-cas`, `-acquire` and `-release`. If several are given,
-    /// the same one wins as in Consul.
-    fn from_flags(flags: &Flags) -> Self {
-        match (flags.cas, flags.acquire, flags.release) {
-            (true, _, _) => Self::Cas,
-            (_, true, _) => Self::Acquire,
-            (_, _, true) => Self::Release,
+    /// Selects the write condition, and refuses flags that it would not apply.
+    fn from_flags(flags: &Flags) -> Result<Self, CliError> {
+        let refused = |message: &str| Err(CliError::message(message));
+        let condition = match (flags.cas, flags.acquire, flags.release) {
             (false, false, false) => Self::Unconditional,
+            (true, false, false) => Self::Cas,
+            (false, true, false) => Self::Acquire,
+            (false, false, true) => Self::Release,
+            _ => return refused("Only one of -cas, -acquire and -release may be provided"),
+        };
+        // Accept `-modify-index=0`, which means "only if the key does not exist". Consul's CLI treats
+        // 0 as unset.
+        match (flags.cas, flags.modify_index) {
+            (true, None) => return refused("Must specify -modify-index with -cas!"),
+            (false, Some(_)) => return refused("Cannot specify -modify-index without -cas!"),
+            (true, Some(_)) | (false, None) => {}
+        }
+        match (flags.acquire || flags.release, flags.session.is_empty()) {
+            (true, true) => {
+                refused("Error! Missing -session (required with -acquire and -release)")
+            }
+            (false, false) => refused("Cannot specify -session without -acquire or -release"),
+            (true, false) | (false, true) => Ok(condition),
         }
     }
 }

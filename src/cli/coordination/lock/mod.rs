@@ -6,12 +6,12 @@
 //!   expired, the next holder would have to wait for the lock delay.
 //! - The program is terminated if the lock is lost or `lictor lock` is killed.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::pin::{Pin, pin};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use clap::Args;
+use clap::{ArgAction, Args};
 use lictor_base::model::name::normalize_key_path;
 use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::parse_duration;
@@ -21,9 +21,10 @@ use nix::sys::signal::Signal;
 use crate::client::{AgentClient, ClientFlags};
 use crate::coordination::lock::prefix_lock::PrefixLock;
 use crate::coordination::session::CliSession;
-use crate::error::CliError;
+use crate::error::{CliError, print_error};
 use crate::output::Output;
-use crate::process::child::{self, ChildProcess, ShellFlags};
+use crate::process::child::{self, ChildProcess};
+use crate::process::program::{Program, ShellFlags};
 use crate::process::signals::SignalListener;
 
 mod prefix_lock;
@@ -50,8 +51,8 @@ pub(crate) struct Flags {
     /// Retries after an error while checking that the lock is still held
     #[arg(long, value_name = "NUMBER", default_value_t = 3)]
     monitor_retry: i64,
-    /// Exits with 2 if the program fails
-    #[arg(long)]
+    /// Whether to exit with 2 if the program fails
+    #[arg(long, value_name = "true|false", action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true", default_value = "true")]
     child_exit_code: bool,
     /// Passes standard input to the program
     #[arg(long)]
@@ -87,6 +88,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let Ok(retries_max) = u32::try_from(flags.monitor_retry) else {
         return refused("Number for 'monitor-retry' must be >= 0");
     };
+    let program = &flags.start.parse_program(program)?;
     // A stale read cannot show who holds a lock now.
     let client = ClientFlags { stale: false, ..flags.client.clone() };
     let client = AgentClient::for_blocking_queries(&client, output)?;
@@ -124,8 +126,11 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         match released {
             Ok(true) => job.print_verbose("Cleanup succeeded"),
             Ok(false) => job.print_verbose("Cleanup aborted, lock in use"),
-            // Releasing the lock failed. If acquiring it or running the program had already failed,
-            // report that earlier error instead.
+            // The failure of the program or the lock is already printed, and decides the exit code.
+            Err(error) if matches!(outcome, Err(CliError::Silent(_))) => {
+                print_error(&error, job.output);
+            }
+            // If acquiring the lock had already failed, report that earlier error instead.
             Err(error) => return outcome.and(Err(error)),
         }
         outcome
@@ -146,8 +151,7 @@ async fn create_session<'a>(
 
 /// The program to run under the lock, with its options, signal listener and output.
 struct LockedJob<'a> {
-    /// The program and its arguments.
-    program: &'a [OsString],
+    program: &'a Program,
     flags: &'a Flags,
     signals: SignalListener,
     output: &'a mut Output,
@@ -159,8 +163,7 @@ impl LockedJob<'_> {
         if !self.flags.name.is_empty() {
             return self.flags.name.clone();
         }
-        let program = self.program.join(OsStr::new(" "));
-        format!("Consul lock for '{}' at '{prefix}'", program.to_string_lossy())
+        format!("Consul lock for '{}' at '{prefix}'", self.program.name)
     }
 
     fn print_verbose(&mut self, message: &str) {
@@ -190,63 +193,69 @@ async fn acquire_lock_and_run_program(
         taken = lock.acquire() => taken?,
     }
     job.print_verbose("Starting handler");
-    let (failure, has_exited_itself) = match run_program_while_locked(lock, expired, job).await {
-        Ok((status, has_exited_itself)) => (
-            child::describe_failed_exit(status)
-                .map(|reason| format!("Error running handler: {reason}")),
-            has_exited_itself,
-        ),
-        Err(error) => (Some(format_error_chain(&error)), true),
+    let (failure, is_lock_lost) = match run_program_while_locked(lock, expired, job).await {
+        Ok(ProgramExit { status, is_lock_lost }) => {
+            let reason = child::describe_failed_exit(status);
+            (reason.map(|reason| format!("Error running handler: {reason}")), is_lock_lost)
+        }
+        Err(error) => (Some(format_error_chain(&error)), false),
     };
-    let Some(failure) = failure else { return Ok(()) };
-    job.output.print_diagnostic(&failure);
-    if job.flags.child_exit_code && has_exited_itself {
+    if let Some(failure) = &failure {
+        job.output.print_diagnostic(failure);
+    }
+    if is_lock_lost {
+        Err(CliError::Silent(EXIT_LOCK_LOST))
+    } else if failure.is_some() && job.flags.child_exit_code {
         Err(CliError::Silent(EXIT_CHILD_FAILED))
     } else {
         Ok(())
     }
 }
 
-/// Runs the program until it exits or has to be terminated. Returns its status, and whether it
-/// exited by itself.
+struct ProgramExit {
+    status: ExitStatus,
+    /// Whether the program was terminated because the lock was lost.
+    is_lock_lost: bool,
+}
+
+/// Runs the program until it exits or has to be terminated.
 async fn run_program_while_locked(
     lock: &PrefixLock<'_>,
     mut expired: Pin<&mut impl Future<Output = ()>>,
     job: &mut LockedJob<'_>,
-) -> Result<(ExitStatus, bool), CliError> {
-    let mut command = job.flags.start.build_command(job.program);
+) -> Result<ProgramExit, CliError> {
+    let mut command = job.program.build_command();
     command.env("CONSUL_LOCK_HELD", "true");
     let stdin = if job.flags.pass_stdin { Stdio::inherit() } else { Stdio::null() };
     let mut running = ChildProcess::spawn(&mut command, stdin)?;
     let mut lock_lost = pin!(lock.wait_until_lost());
-    loop {
+    let is_lock_lost = loop {
         tokio::select! {
             // Check for an exit first, so that no signal is sent to a dead process.
             biased;
             status = running.wait() => {
                 job.print_verbose("Child terminated, releasing lock");
-                return Ok((status?, true));
+                return Ok(ProgramExit { status: status?, is_lock_lost: false });
             }
             signal = job.signals.recv() => match signal {
                 Signal::SIGINT | Signal::SIGTERM => {
                     job.print_verbose("Shutdown triggered, killing child");
-                    break;
+                    break false;
                 }
                 // Forward any other signal to the program, and keep holding the lock for as long as
                 // the program runs.
                 signal => running.forward_signal(signal),
             },
-            () = &mut expired => { report_lock_lost(job); break }
-            () = &mut lock_lost => { report_lock_lost(job); break }
+            () = &mut expired => break true,
+            () = &mut lock_lost => break true,
         }
+    };
+    if is_lock_lost {
+        job.output.print_diagnostic("Lock lost, killing child");
     }
     let status = running.terminate().await?;
     job.print_verbose("Child terminated");
-    Ok((status, false))
-}
-
-fn report_lock_lost(job: &mut LockedJob<'_>) {
-    job.output.print_diagnostic("Lock lost, killing child");
+    Ok(ProgramExit { status, is_lock_lost })
 }
 
 /// Sleeps for `timeout`, or forever if it is zero.
@@ -267,5 +276,8 @@ const TIMEOUT_MESSAGE: &str = "Shutdown triggered or timeout during lock acquisi
 /// releases the lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Exit code with `-child-exit-code` if the program fails, regardless of the program's own code.
+/// Exit code if the lock is lost, even if the program then exits with 0.
+const EXIT_LOCK_LOST: u8 = 1;
+
+/// Exit code if the program fails, regardless of the program's own code.
 const EXIT_CHILD_FAILED: u8 = 2;

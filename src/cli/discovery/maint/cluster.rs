@@ -13,8 +13,7 @@ use crate::api::agent::AgentMember;
 use crate::api::catalog::CatalogNode;
 use crate::arguments::suggest_similar_name;
 use crate::client::{AgentClient, ApiRequest, endpoint};
-use crate::discovery::failover::describe_release;
-use crate::discovery::maint::{Flags, drain};
+use crate::discovery::maint::Flags;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::output::table::{render_with_header, row};
@@ -25,11 +24,6 @@ pub(super) fn enable(
     output: &mut Output,
 ) -> Result<(), CliError> {
     let explain = |error| explain_not_found(client, flags, error);
-    if flags.drain.drain {
-        // An older server would ignore the target, and describe a drain of this agent's node.
-        client.fetch(&flags.with_target(ApiRequest::get(ENABLE_CONTEXT, PATH))).map_err(explain)?;
-        drain::confirm_draining_last_instance(client, flags, output)?;
-    }
     let mut request = flags.with_target(ApiRequest::put(ENABLE_CONTEXT, PATH, Vec::new()));
     let duration = flags.duration.map(|it| GoDuration(it).to_string());
     request.query.extend(duration.clone().map(|duration| ("for", Some(duration))));
@@ -49,7 +43,7 @@ pub(super) fn enable(
     output
         .print_line(&format!("Maintenance is now enabled for {}{end}", describe_target(flags)))?;
     print_remaining(client, flags, |it| it.kind == MaintenanceKind::Failover, output);
-    if flags.drain.drain { drain::wait_until_drained(client, flags, output) } else { Ok(()) }
+    Ok(())
 }
 
 pub(super) fn disable(
@@ -59,18 +53,10 @@ pub(super) fn disable(
 ) -> Result<(), CliError> {
     let request = flags.with_target(ApiRequest::delete("Error disabling maintenance", PATH));
     let (request, target) = (flags.wait.apply_to(request), describe_target(flags));
-    let is_held = || find_own(client, flags, MaintenanceKind::Failover).is_some();
-    let was_held = is_held();
     if client.fetch_json(&request).map_err(|error| explain_not_found(client, flags, error))? {
         output.print_line(&format!("Maintenance is now disabled for {target}"))?;
     } else {
         output.print_line(&format!("The cluster stores no maintenance for {target}"))?;
-    }
-    if was_held && !is_held() {
-        let node = flags.node.as_deref().unwrap_or_default();
-        let effect = describe_release(client, node, flags.service_id());
-        let effect = effect.map(|it| format!("; {it}")).unwrap_or_default();
-        output.print_diagnostic(&format!("note: this ended a failover hold{effect}"));
     }
     print_remaining(client, flags, |_| true, output);
     Ok(())

@@ -1,5 +1,8 @@
 //! Implements `lictor maint -enable -drain`, which waits until the affected instances have expired
 //! from DNS caches.
+//!
+//! Simultaneous drains need no lock. Each one stores its maintenance and only then reads the health
+//! of the other instances at the leader, so at least one of two drains sees the other's maintenance.
 
 use std::io::{self, IsTerminal as _};
 use std::thread::sleep;
@@ -11,7 +14,7 @@ use lictor_base::model::time::{GoDuration, parse_duration};
 
 use crate::client::{AgentClient, ApiRequest};
 use crate::discovery::consumers;
-use crate::discovery::maint::Flags;
+use crate::discovery::maint::{Flags, set_maintenance};
 use crate::error::CliError;
 use crate::output::Output;
 
@@ -36,24 +39,49 @@ impl DrainFlags {
     }
 }
 
-/// Prompts the user for confirmation if the maintenance would remove the last healthy instance of a
-/// service from DNS. Without a terminal, that case is an error. `-force` skips the confirmation.
-pub(super) fn confirm_draining_last_instance(
+/// Starts the maintenance, and waits until the process may be stopped.
+pub(super) fn run(
     client: &AgentClient,
     flags: &Flags,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let report = fetch_drain_report(client, flags)?;
+    let before = fetch_drain_report(client, flags)?;
+    confirm_draining_last_instance(client, flags, &before, output)?;
+    set_maintenance(client, flags, true, output)?;
+    let after = wait_until_out(client, flags)?;
+    let emptied = before.serving.intersection(&after.unavailable);
+    let emptied = format_names(emptied.filter(|name| !before.last_of.contains(*name)));
+    if !emptied.is_empty() && !flags.drain.force {
+        set_maintenance(client, flags, false, output)?;
+        return Err(CliError::with_hint(
+            format!(
+                "Not drained: the other instances of {emptied} have left DNS in the meantime, so \
+                 this maintenance was ended"
+            ),
+            "leave the process running, and try again when another instance is healthy",
+        ));
+    }
+    wait_for_caches(client, flags, &after, output)
+}
+
+/// Prompts the user for confirmation if the maintenance would remove the last healthy instance of a
+/// service from DNS. Without a terminal, that case is an error. `-force` skips the confirmation.
+fn confirm_draining_last_instance(
+    client: &AgentClient,
+    flags: &Flags,
+    report: &DrainReport,
+    output: &mut Output,
+) -> Result<(), CliError> {
     // The output of an agent's drain changes only where it asks for confirmation.
     let shown = report.services.iter().filter(|name| {
         flags.is_stored_in_cluster() || (report.last_of.contains(*name) && !flags.drain.force)
     });
     consumers::print_summary(client, shown.map(String::as_str), output)?;
-    let names: Vec<String> = report.last_of.iter().map(|name| format!("`{name}`")).collect();
+    let names = format_names(report.last_of.iter());
     if names.is_empty() || flags.drain.force {
         return Ok(());
     }
-    let text = format!("This takes the last healthy instance of {} out of DNS.", names.join(", "));
+    let text = format!("This takes the last healthy instance of {names} out of DNS.");
     if io::stdin().is_terminal()
         && output.prompt_for_confirmation(&format!("{text} Continue? [y/N]"))?
     {
@@ -65,34 +93,48 @@ pub(super) fn confirm_draining_last_instance(
     ))
 }
 
+fn format_names<'a>(services: impl Iterator<Item = &'a String>) -> String {
+    services.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}
+
 /// Waits until the maintenance has reached the catalog, which removes the instances from DNS
-/// answers. Then waits for their longest DNS TTL plus `-grace`, so that resolvers have dropped them
-/// too.
-pub(super) fn wait_until_drained(
-    client: &AgentClient,
-    flags: &Flags,
-    output: &mut Output,
-) -> Result<(), CliError> {
+/// answers.
+fn wait_until_out(client: &AgentClient, flags: &Flags) -> Result<DrainReport, CliError> {
     for _ in 0..POLLS_MAX {
         let report = fetch_drain_report(client, flags)?;
         if report.is_out {
-            let ttl = Duration::from_secs(report.ttl.into());
-            let [total, ttl] =
-                [ttl + flags.drain.grace.unwrap_or(GRACE_DEFAULT), ttl].map(GoDuration);
-            output.print_line(&format!("Waiting {total}: the longest TTL is {ttl}"))?;
-            sleep(total.0);
-            // The maintenance may have been disabled in the meantime.
-            if fetch_drain_report(client, flags)?.is_out {
-                return output.print_line(&format!("Drained: the process may be stopped now, unless a client caches addresses for over {total}"));
-            }
-            break;
+            return Ok(report);
         }
         sleep(POLL_INTERVAL);
     }
-    Err(CliError::with_hint(
+    Err(not_drained_error())
+}
+
+/// Waits for the longest DNS TTL plus `-grace`, so that resolvers have dropped the instances too.
+fn wait_for_caches(
+    client: &AgentClient,
+    flags: &Flags,
+    report: &DrainReport,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let ttl = Duration::from_secs(report.ttl.into());
+    let [total, ttl] = [ttl + flags.drain.grace.unwrap_or(GRACE_DEFAULT), ttl].map(GoDuration);
+    output.print_line(&format!("Waiting {total}: the longest TTL is {ttl}"))?;
+    sleep(total.0);
+    // The maintenance may have been disabled in the meantime.
+    if !fetch_drain_report(client, flags)?.is_out {
+        return Err(not_drained_error());
+    }
+    output.print_line(&format!(
+        "Drained: the process may be stopped now, unless a client caches addresses for over {total}"
+    ))
+}
+
+fn not_drained_error() -> CliError {
+    CliError::with_hint(
         "Not drained: the catalog does not show the maintenance",
         "leave the process running, and check the agent's log",
-    ))
+    )
 }
 
 fn fetch_drain_report(client: &AgentClient, flags: &Flags) -> Result<DrainReport, CliError> {

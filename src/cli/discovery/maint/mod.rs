@@ -15,12 +15,10 @@ use lictor_base::model::check::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX, is
 use lictor_base::model::maintenance::MaintenanceKind;
 use lictor_base::model::time::parse_duration;
 use lictor_base::util::list::abbreviate_list;
-use lictor_base::util::terminal::quote_for_shell;
 use serde_json::Value;
 
 pub(crate) use self::cluster::explain_missing_endpoint;
 use crate::api::catalog::HealthCheck;
-use crate::arguments::{reject_extra_args, warn_ignored_args};
 use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::error::CliError;
 use crate::output::Output;
@@ -56,9 +54,6 @@ pub(crate) struct Flags {
     drain: drain::DrainFlags,
     #[command(flatten)]
     wait: wait::WaitFlags,
-    /// Ignored, as in Consul: `maint -enable web` puts the whole node into maintenance.
-    #[arg(hide = true)]
-    operands: Vec<String>,
     /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
@@ -91,8 +86,6 @@ impl Flags {
     /// Returns the error for an invalid use of the flags that Consul does not have.
     fn find_flag_error(&self) -> Option<&'static str> {
         let (is_stored, has_action) = (self.is_stored_in_cluster(), self.enable || self.disable);
-        let has_empty_name =
-            [&self.node, &self.name, &self.service].iter().any(|it| it.as_deref() == Some(""));
         Some(match () {
             () if self.list && (has_action || is_stored) => "-list takes no action and no target",
             () if self.name.is_some() && (self.node.is_some() || self.service.is_some()) => {
@@ -102,7 +95,6 @@ impl Flags {
                 "-for requires -enable, and -node or -name"
             }
             () if is_stored && !has_action => "-node and -name require either -enable or -disable",
-            () if is_stored && has_empty_name => "-node, -name and -service must not be empty",
             () if self.wait.wait && !self.disable => "-wait may only be provided with -disable",
             () if self.wait.timeout.is_some() && !self.wait.wait => {
                 "-timeout may only be provided with -wait"
@@ -115,26 +107,6 @@ impl Flags {
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if let Some(message) = flags.find_flag_error() {
         return Err(CliError::message(message));
-    }
-    if let (true, "", [id, ..]) = (
-        flags.drain.drain && !flags.is_stored_in_cluster(),
-        flags.service_id(),
-        flags.operands.as_slice(),
-    ) {
-        let hint = format!("`-service {}` selects one service", quote_for_shell(id));
-        return Err(CliError::with_hint("-drain takes no argument".to_owned(), hint));
-    }
-    if flags.is_stored_in_cluster() || flags.drain.drain {
-        reject_extra_args(&flags.operands)?;
-    }
-    warn_ignored_args(&flags.operands, output);
-    if let (true, [id, ..]) =
-        (flags.service_id().is_empty() && flags.enable, flags.operands.as_slice())
-    {
-        output.print_diagnostic(&format!(
-            "hint: this applies to the whole node; `-service {}` selects one service",
-            quote_for_shell(id)
-        ));
     }
     let refused = |message: &str| Err(CliError::message(message));
     let is_enabled = match (flags.enable, flags.disable) {
@@ -160,20 +132,33 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         (is_enabled, _) => is_enabled,
     };
     let client = AgentClient::new(&flags.client, output)?;
-    match (flags.is_stored_in_cluster(), is_enabled) {
-        (true, true) => cluster::enable(&client, flags, output),
-        (true, false) => cluster::disable(&client, flags, output),
-        (false, _) => set_agent_maintenance(&client, flags, output),
-    }?;
+    if flags.drain.drain {
+        return drain::run(&client, flags, output);
+    }
+    set_maintenance(&client, flags, is_enabled, output)?;
     if flags.wait.wait { wait::wait_until_healthy(&client, flags, output) } else { Ok(()) }
+}
+
+/// Starts or ends the maintenance of the target, in the cluster or at the agent.
+fn set_maintenance(
+    client: &AgentClient,
+    flags: &Flags,
+    is_enabled: bool,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    match (flags.is_stored_in_cluster(), is_enabled) {
+        (true, true) => cluster::enable(client, flags, output),
+        (true, false) => cluster::disable(client, flags, output),
+        (false, _) => set_agent_maintenance(client, flags, is_enabled, output),
+    }
 }
 
 fn set_agent_maintenance(
     client: &AgentClient,
     flags: &Flags,
+    is_enabled: bool,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let is_enabled = flags.enable;
     let (doing, done) =
         if is_enabled { ("enabling", "enabled") } else { ("disabling", "disabled") };
     let (doing, path, done) = if flags.service_id().is_empty() {
@@ -189,11 +174,8 @@ fn set_agent_maintenance(
     };
     let mut request =
         ApiRequest::put(&doing, path, vec![]).with_param("enable", Some(is_enabled.to_string()));
-    if !flags.reason.is_empty() {
+    if is_enabled && !flags.reason.is_empty() {
         request = request.with_param("reason", Some(flags.reason.clone()));
-    }
-    if flags.drain.drain {
-        drain::confirm_draining_last_instance(client, flags, output)?;
     }
     let before = fetch_reason(client, flags.service_id());
     client
@@ -215,7 +197,7 @@ fn set_agent_maintenance(
     if !is_enabled {
         cluster::print_remaining(client, flags, |it| it.kind != MaintenanceKind::Agent, output);
     }
-    if flags.drain.drain { drain::wait_until_drained(client, flags, output) } else { Ok(()) }
+    Ok(())
 }
 
 /// Returns the maintenance reason of the service, or of the node if `service` is empty. Returns

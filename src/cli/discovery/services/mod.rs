@@ -78,6 +78,23 @@ pub(crate) struct RegisterFlags {
     client: ClientFlags,
 }
 
+impl RegisterFlags {
+    /// Returns a flag that defines a property of the service, if one is set.
+    fn find_definition_flag(&self) -> Option<&'static str> {
+        let flags = [
+            ("id", self.id.is_some()),
+            ("address", self.address.is_some()),
+            ("port", self.port.is_some()),
+            ("socket", self.socket.is_some()),
+            ("priority", self.priority.is_some()),
+            ("tag", !self.tag.is_empty()),
+            ("meta", !self.meta.is_empty()),
+            ("tagged-address", !self.tagged_address.is_empty()),
+        ];
+        flags.into_iter().find(|(_, is_set)| *is_set).map(|(name, _)| name)
+    }
+}
+
 /// Flags of `lictor services deregister`.
 #[derive(Args)]
 pub(crate) struct DeregisterFlags {
@@ -122,7 +139,15 @@ fn register(flags: &RegisterFlags, output: &mut Output) -> Result<(), CliError> 
                 "add a `check` block to the file, or define the service with -name",
             ));
         }
-        (None, files) => registration_bodies_from_files(files, output)?,
+        (None, files) => {
+            if let Some(flag) = flags.find_definition_flag() {
+                return Err(CliError::with_hint(
+                    format!("-{flag} cannot be used with definition files"),
+                    "set the value in the file, or define the service with -name",
+                ));
+            }
+            registration_bodies_from_files(files, output)?
+        }
     };
     let client = AgentClient::new(&flags.client, output)?;
     let path = flags.node.as_deref().map_or("/v1/agent/service/register".to_owned(), external_path);
@@ -162,6 +187,7 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
         }
     };
     let client = AgentClient::new(&flags.client, output)?;
+    let mut unknown = Vec::new();
     for id in ids {
         let context = format!("Error deregistering service \"{id}\"");
         let path = format!("/v1/agent/service/deregister/{}", endpoint::percent_encode(&id));
@@ -177,14 +203,19 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
             Some(node) => ApiRequest::delete(&context, external_path(node))
                 .with_param("service", Some(id.clone())),
         })?;
-        output.print_line(&format!("Deregistered service: {id}"))?;
         if is_unknown {
-            output.print_diagnostic(&format!(
-                "note: nothing was removed, because this agent has no service with the ID {id:?}"
-            ));
+            unknown.push(format!("{id:?}"));
+        } else {
+            output.print_line(&format!("Deregistered service: {id}"))?;
         }
     }
-    Ok(())
+    if unknown.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::with_hint(
+        format!("Error! This agent has no service with the ID {}", unknown.join(" or ")),
+        "`lictor status -all` lists the instances with their IDs and nodes",
+    ))
 }
 
 fn external_path(node: &str) -> String {

@@ -65,7 +65,7 @@ fn every_completed_flag_is_accepted() {
         for [flag, _] in
             find_completion_candidates(&[path.clone(), vec!["-".to_owned()]].concat(), &tree)
         {
-            let words = [vec!["lictor".to_owned()], path.clone(), vec![flag, "1".to_owned()]];
+            let words = [vec!["lictor".to_owned()], path.clone(), vec![format!("{flag}=1")]];
             let result =
                 rewrite_for_clap(words.concat().into_iter().map(Into::into).collect(), &tree);
             assert!(result.is_ok(), "{result:?}");

@@ -5,13 +5,13 @@ use serde_json::{Value, json};
 
 use crate::api::Verbatim;
 use crate::api::acl::AuthMethod;
-use crate::client::{AgentClient, ApiRequest, decode_json, endpoint};
+use crate::client::{AgentClient, ApiRequest, endpoint};
 use crate::cluster::operator::validate_duration;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::security::acl::format::{format_auth_method, format_listed_auth_method};
 use crate::security::acl::{
-    AclOutputFlags, read_file_stdin_or_literal, save_acl_object, set_if_given,
+    AclOutputFlags, read_acl_object, read_file_stdin_or_literal, save_acl_object, set_if_given,
 };
 
 #[derive(Subcommand)]
@@ -104,6 +104,7 @@ pub(super) fn run(command: &AuthMethodCommand, output: &mut Output) -> Result<()
         AuthMethodCommand::Delete(flags) => {
             let name = require_name_flag(flags.name.as_ref())?;
             let client = flags.listing.open_client(output)?;
+            read_auth_method(&client, name)?;
             let context = format!("Error deleting auth method {name:?}");
             client.fetch(&ApiRequest::delete(&context, auth_method_path(name)))?;
             output.print_line(&format!("Auth method {name:?} deleted successfully"))
@@ -168,9 +169,8 @@ impl AuthMethodFlags {
 
 fn read_auth_method(client: &AgentClient, name: &str) -> Result<Verbatim<AuthMethod>, CliError> {
     let context = format!("Error reading auth method {name:?}");
-    let found = client.fetch_if_exists(&ApiRequest::get(&context, auth_method_path(name)))?;
-    let not_found = || CliError::Message(format!("Auth method not found with name {name:?}"));
-    decode_json(&context, &found.ok_or_else(not_found)?)
+    let request = ApiRequest::get(&context, auth_method_path(name));
+    read_acl_object(client, &request, format!("Auth method not found with name {name:?}"))
 }
 
 fn auth_method_path(name: &str) -> String {

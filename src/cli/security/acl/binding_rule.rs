@@ -5,12 +5,15 @@ use serde_json::{Map, json};
 
 use crate::api::Verbatim;
 use crate::api::acl::BindingRule;
-use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::client::{AgentClient, ApiRequest};
 use crate::error::CliError;
 use crate::output::Output;
 use crate::security::acl::auth_method::require_flag;
 use crate::security::acl::format::{format_binding_rule, format_listed_binding_rule};
-use crate::security::acl::{AclOutputFlags, resolve_id_prefix, save_acl_object, set_if_given};
+use crate::security::acl::{
+    AclOutputFlags, read_acl_object, reject_id_of_new_object, resolve_id_prefix, save_acl_object,
+    set_if_given,
+};
 
 #[derive(Subcommand)]
 pub(crate) enum BindingRuleCommand {
@@ -92,6 +95,7 @@ pub(crate) struct BindingRuleFlags {
 pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(), CliError> {
     match command {
         BindingRuleCommand::Create(flags) => {
+            reject_id_of_new_object(flags.id.as_ref())?;
             require_flag(flags.method.as_ref(), "method")?;
             require_flag(flags.bind_name.as_ref(), "bind-name")?;
             let client = flags.listing.open_client(output)?;
@@ -102,6 +106,7 @@ pub(super) fn run(command: &BindingRuleCommand, output: &mut Output) -> Result<(
         BindingRuleCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
             let id = resolve_rule_id(&client, flags.id.as_ref())?;
+            read_binding_rule(&client, &id)?;
             let context = format!("Error deleting binding rule {id:?}");
             client.fetch(&ApiRequest::delete(&context, binding_rule_path(&id)))?;
             output.print_line(&format!("Binding rule {id:?} deleted successfully"))
@@ -167,9 +172,8 @@ fn parse_name_variable(text: &str) -> Result<String, String> {
 
 fn read_binding_rule(client: &AgentClient, id: &str) -> Result<Verbatim<BindingRule>, CliError> {
     let context = format!("Error reading binding rule {id:?}");
-    let found = client.fetch_if_exists(&ApiRequest::get(&context, binding_rule_path(id)))?;
-    let not_found = || CliError::Message(format!("Binding rule not found with ID {id:?}"));
-    decode_json(&context, &found.ok_or_else(not_found)?)
+    let request = ApiRequest::get(&context, binding_rule_path(id));
+    read_acl_object(client, &request, format!("Binding rule not found with ID {id:?}"))
 }
 
 fn resolve_rule_id(client: &AgentClient, id: Option<&String>) -> Result<String, CliError> {

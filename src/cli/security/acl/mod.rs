@@ -90,6 +90,7 @@ pub(crate) enum AclCommand {
 }
 
 #[derive(Args)]
+#[command(mut_arg("operands", |it| it.hide(false).value_name("FILE").help("File with the secret, or `-` for standard input")))]
 pub(crate) struct BootstrapFlags {
     /// Also prints the next steps
     #[arg(long)]
@@ -129,6 +130,16 @@ struct IdOrNameFlags {
 }
 
 impl IdOrNameFlags {
+    /// Refuses a name that does not belong to the object that `-id` has selected.
+    fn check_name(&self, found: &str) -> Result<(), CliError> {
+        match self.name.as_ref().filter(|name| !name.eq_ignore_ascii_case(found)) {
+            Some(name) => Err(CliError::Message(format!(
+                "-id selects {found:?}, but -name is {name:?}; nothing was changed"
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the API path of the policy or role that `-id` or `-name` selects, together with the
     /// value of that flag.
     ///
@@ -269,7 +280,7 @@ fn set_agent_token(flags: &AgentTokenFlags, output: &mut Output) -> Result<(), C
     let token = match token.strip_prefix('@') {
         Some(path) => read_secret_file(path)?,
         None if token == "-" => read_secret_file(token)?,
-        None => token.clone(),
+        None => token.trim().to_owned(),
     };
     let client = AgentClient::new(&flags.client, output)?;
     let context = format!("Failed to set ACL token {kind:?}");
@@ -278,7 +289,8 @@ fn set_agent_token(flags: &AgentTokenFlags, output: &mut Output) -> Result<(), C
     // Check first, because a new default token can change the caller's own permissions.
     let warning = agent_token::find_problem(&client, &flags.client, path, &token, output);
     client.fetch(&ApiRequest::put(&context, format!("/v1/agent/token/{path}"), body))?;
-    output.print_line(&format!("ACL token {kind:?} set successfully"))?;
+    let result = if token.is_empty() { "removed" } else { "set" };
+    output.print_line(&format!("ACL token {kind:?} {result} successfully"))?;
     if let Some(warning) = warning {
         output.print_diagnostic(&format!("warning: {warning}"));
     }
@@ -297,6 +309,30 @@ fn translate_rules(flags: &TranslateFlags, output: &mut Output) -> Result<(), Cl
     );
     request.method = reqwest::Method::POST;
     output.print_bytes(&client.fetch(&request)?)
+}
+
+fn reject_id_of_new_object(id: Option<&String>) -> Result<(), CliError> {
+    match id {
+        Some(_) => Err(CliError::with_hint(
+            "`create` takes no -id, because the server chooses the ID",
+            "`update` changes an existing object",
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Reads an ACL object for which the API responds with an empty 404 if it does not exist.
+fn read_acl_object<T: DeserializeOwned + Default>(
+    client: &AgentClient,
+    request: &ApiRequest<'_>,
+    not_found_message: String,
+) -> Result<Verbatim<T>, CliError> {
+    client.fetch_json(request).map_err(|error| match error {
+        CliError::HttpStatus { code: 404, body, .. } if body.is_empty() => {
+            CliError::Message(not_found_message)
+        }
+        error => error,
+    })
 }
 
 /// Writes an ACL object and returns the version that the server stored.

@@ -10,7 +10,7 @@ use crate::output::Output;
 use crate::security::acl::format::{format_listed_policy, format_policy};
 use crate::security::acl::{
     AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, read_file_stdin_or_literal,
-    save_acl_object, set_if_given,
+    reject_id_of_new_object, save_acl_object, set_if_given,
 };
 
 #[derive(Subcommand)]
@@ -66,6 +66,7 @@ pub(super) fn run(command: &PolicyCommand, output: &mut Output) -> Result<(), Cl
         PolicyCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
             let policy = read_policy(&client, &flags.object)?;
+            flags.object.check_name(&policy.decoded.name)?;
             delete_acl_object(&client, "Policy", &policy.decoded.id, output)
         }
         PolicyCommand::List(flags) => {
@@ -80,6 +81,7 @@ pub(super) fn run(command: &PolicyCommand, output: &mut Output) -> Result<(), Cl
 }
 
 fn create(flags: &PolicyFlags, output: &mut Output) -> Result<(), CliError> {
+    reject_id_of_new_object(flags.policy.id.as_ref())?;
     if flags.policy.name.is_none() {
         return Err(CliError::message("Missing required '-name' flag"));
     }

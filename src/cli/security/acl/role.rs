@@ -4,13 +4,14 @@ use clap::{Args, Subcommand};
 
 use crate::api::Verbatim;
 use crate::api::acl::Role;
-use crate::client::{AgentClient, ApiRequest, decode_json};
+use crate::client::{AgentClient, ApiRequest};
 use crate::error::CliError;
 use crate::output::Output;
 use crate::security::acl::format::{format_listed_role, format_role};
 use crate::security::acl::grants::{GrantFlags, MergedLists, TemplateUpdateFlags};
 use crate::security::acl::{
-    AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, save_acl_object, set_if_given,
+    AclOutputFlags, AclSelectFlags, IdOrNameFlags, delete_acl_object, read_acl_object,
+    reject_id_of_new_object, save_acl_object, set_if_given,
 };
 
 #[derive(Subcommand)]
@@ -76,6 +77,7 @@ pub(crate) struct RoleUpdateFlags {
 pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliError> {
     match command {
         RoleCommand::Create(flags) => {
+            reject_id_of_new_object(flags.role.id.as_ref())?;
             let client = flags.listing.open_client(output)?;
             let mut role = Role::default();
             flags.apply_to_role(&client, &mut role)?;
@@ -86,6 +88,7 @@ pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliE
         RoleCommand::Delete(flags) => {
             let client = flags.listing.open_client(output)?;
             let role = read_role(&client, &flags.object)?;
+            flags.object.check_name(&role.decoded.name)?;
             delete_acl_object(&client, "Role", &role.decoded.id, output)
         }
         RoleCommand::List(flags) => {
@@ -110,10 +113,8 @@ pub(super) fn run(command: &RoleCommand, output: &mut Output) -> Result<(), CliE
 
 fn read_role(client: &AgentClient, role: &IdOrNameFlags) -> Result<Verbatim<Role>, CliError> {
     let (path, id_or_name) = role.resolve_api_path(client, "role", &list_roles_request())?;
-    let context = "Error reading role";
-    let found = client.fetch_if_exists(&ApiRequest::get(context, path))?;
-    let found = found.ok_or_else(|| CliError::Message(format!("Role not found: {id_or_name}")))?;
-    decode_json(context, &found)
+    let request = ApiRequest::get("Error reading role", path);
+    read_acl_object(client, &request, format!("Role not found: {id_or_name}"))
 }
 
 pub(super) fn list_roles_request() -> ApiRequest<'static> {

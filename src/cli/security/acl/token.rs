@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
+use lictor_base::model::marker::UNKNOWN_TOKEN;
 
 use crate::api::Verbatim;
 use crate::api::acl::Token;
@@ -97,8 +98,12 @@ struct AccessorFlags {
 }
 
 impl AccessorFlags {
-    /// Returns the full accessor ID. As in Consul, `-accessor-id` takes precedence over `-id`.
+    /// Returns the full accessor ID.
     fn resolve(&self, client: &AgentClient) -> Result<String, CliError> {
+        if self.accessor_id.as_ref().zip(self.id.as_ref()).is_some_and(|(one, other)| one != other)
+        {
+            return Err(CliError::message("-id and -accessor-id differ; give only one of them"));
+        }
         let id = self.accessor_id.as_ref().or(self.id.as_ref());
         if id.is_some_and(|id| id == "anonymous") {
             return Ok(ANONYMOUS_ACCESSOR.to_owned());
@@ -234,15 +239,7 @@ pub(super) fn run(command: &TokenCommand, output: &mut Output) -> Result<(), Cli
     match command {
         TokenCommand::Clone(flags) => clone_token(flags, output),
         TokenCommand::Create(flags) => create(flags, output),
-        TokenCommand::Delete(flags) => {
-            let client = flags.listing.open_client(output)?;
-            let accessor = flags.accessor.resolve(&client)?;
-            // Unlike an accessor ID, a secret is case-sensitive.
-            for spelling in BTreeSet::from([accessor.clone(), accessor.to_lowercase()]) {
-                reject_secret(&client, &spelling)?;
-            }
-            delete_acl_object(&client, "Token", &accessor, output)
-        }
+        TokenCommand::Delete(flags) => delete(flags, output),
         TokenCommand::List(flags) => {
             flags.fetch_and_print_list(&list_tokens_request(), output, format_listed_token, "\n\n")
         }
@@ -252,6 +249,26 @@ pub(super) fn run(command: &TokenCommand, output: &mut Output) -> Result<(), Cli
 }
 
 /// The API reports success for an ID that names no token, because Nomad depends on that.
+fn delete(flags: &TokenDeleteFlags, output: &mut Output) -> Result<(), CliError> {
+    let client = flags.listing.open_client(output)?;
+    let accessor = flags.accessor.resolve(&client)?;
+    // Unlike an accessor ID, a secret is case-sensitive.
+    for spelling in BTreeSet::from([accessor.clone(), accessor.to_lowercase()]) {
+        reject_secret(&client, &spelling)?;
+    }
+    // The API gives the same error if the caller's own token is unknown.
+    if let Err(CliError::HttpStatus { code: 403, body, .. }) = read_token(&client, &accessor)
+        && body.contains(UNKNOWN_TOKEN)
+        && read_token(&client, "self").is_ok()
+    {
+        return Err(CliError::with_hint(
+            "No token was deleted: no token has this accessor ID",
+            "`lictor acl token list` shows the tokens",
+        ));
+    }
+    delete_acl_object(&client, "Token", &accessor, output)
+}
+
 fn reject_secret(client: &AgentClient, id: &str) -> Result<(), CliError> {
     let request = read_token_request("self").with_param("token", Some(id.to_owned()));
     match client.fetch_json::<Token>(&request) {

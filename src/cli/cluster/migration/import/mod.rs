@@ -26,10 +26,10 @@ pub(crate) struct Flags {
     #[arg(long, value_name = "FILE")]
     from_token_file: Option<String>,
     /// Continuously copies only nodes, services and checks, until stopped
-    #[arg(long, conflicts_with_all = ["remove", "force", "grace", "stale"])]
+    #[arg(long, conflicts_with_all = ["remove", "RestoreOptions", "stale"])]
     follow: bool,
     /// Removes the nodes that -follow has copied
-    #[arg(long, conflicts_with_all = ["force", "grace", "stale"])]
+    #[arg(long, conflicts_with_all = ["RestoreOptions", "stale"])]
     remove: bool,
     #[command(flatten)]
     restore: RestoreOptions,

@@ -1,50 +1,29 @@
-//! Implements `lictor kv export` and `lictor kv import`.
-//!
-//! The format is Consul's: a tab-indented JSON array of objects with `key`, `flags` and a base64
-//! `value`.
+//! Implements `lictor kv import`.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::path::PathBuf;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use lictor_base::model::limits::{KV_VALUE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use lictor_base::util::base64::decode_base64;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::api::kv::KvPair;
-use crate::api::null_is_default;
 use crate::arguments::too_many_args_error;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::cluster::snapshot::read_snapshot;
-use crate::coordination::kv::{key_url_path, parse_key_or_prefix};
+use crate::coordination::kv::export_file::parse_export_file;
+use crate::coordination::kv::key_url_path;
 use crate::error::CliError;
 use crate::file;
 use crate::output::Output;
 
-/// Flags of `lictor kv export`.
-#[derive(Args)]
-pub(crate) struct ExportFlags {
-    /// Reads the keys from a snapshot file, without an agent
-    #[arg(long, value_name = "FILE")]
-    snapshot: Option<PathBuf>,
-    /// Prefix to export; all keys by default
-    #[arg(value_name = "PREFIX")]
-    operands: Vec<String>,
-    /// Connection flags.
-    #[command(flatten)]
-    client: ClientFlags,
-}
-
 /// Flags of `lictor kv import`.
 #[derive(Args)]
-pub(crate) struct ImportFlags {
-    /// Prefix to prepend to every key
-    #[arg(long, default_value = "")]
-    prefix: String,
+pub(crate) struct Flags {
+    /// Folder to put every key in
+    #[arg(long)]
+    prefix: Option<String>,
     /// Writes only the keys that do not exist
     #[arg(long)]
     missing: bool,
@@ -59,52 +38,9 @@ pub(crate) struct ImportFlags {
     client: ClientFlags,
 }
 
-/// An entry of an export file. Also accepts the format of `GET /v1/kv/PREFIX?recurse`, in which an
-/// empty value is `null`.
-#[derive(Deserialize, Serialize)]
-struct ExportedEntry {
-    #[serde(alias = "Key")]
-    key: String,
-    /// An opaque number that clients store with the entry.
-    #[serde(default, alias = "Flags", deserialize_with = "null_is_default")]
-    flags: u64,
-    /// The value, encoded in base64.
-    #[serde(default, alias = "Value", deserialize_with = "null_is_default")]
-    value: String,
-}
-
-/// Prints all entries under a prefix as JSON.
-pub(super) fn export(flags: &ExportFlags, output: &mut Output) -> Result<(), CliError> {
-    let prefix = parse_key_or_prefix(&flags.operands)?;
-    if let Some(path) = &flags.snapshot {
-        let catalog = read_snapshot(path, output)?.catalog;
-        let exported = catalog.kv_pairs_with_prefix(prefix.as_bytes()).map(|entry| ExportedEntry {
-            key: String::from_utf8_lossy(entry.key.as_bytes()).into_owned(),
-            flags: entry.flags,
-            value: STANDARD.encode(&entry.value),
-        });
-        return output.print_json_indented(&exported.collect::<Vec<_>>(), "\t");
-    }
-    let client = AgentClient::new(&flags.client, output)?;
-    let context = "Error querying agent";
-    let request = ApiRequest::get(context, key_url_path(prefix)?).with_param("recurse", None);
-    let entries: Vec<KvPair> = match client.fetch_if_exists(&request)? {
-        Some(body) => decode_json(context, &body)?,
-        None => Vec::new(),
-    };
-    client.warn_if_prefix_denied(output);
-    let exported = entries.into_iter().map(|entry| ExportedEntry {
-        key: entry.key,
-        flags: entry.flags,
-        value: entry.value.unwrap_or_default(),
-    });
-    let exported: Vec<ExportedEntry> = exported.collect();
-    output.print_json_indented(&exported, "\t")
-}
-
 /// Writes every entry of a JSON export to the store. Nothing is written unless all entries can be
 /// decoded.
-pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), CliError> {
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let data = match flags.operands.as_slice() {
         [] => return Err(CliError::message("Error! Missing DATA argument")),
         [data] => match data.strip_prefix('@') {
@@ -114,7 +50,7 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
         },
         more => return Err(too_many_args_error("1", more.len())),
     };
-    let entries: Vec<ExportedEntry> = serde_json::from_str(&data).map_err(|error| {
+    let entries = parse_export_file(&data).map_err(|error| {
         CliError::with_hint(
             format!("Cannot unmarshal data: {error}"),
             "expected the output of `lictor kv export` or `/v1/kv/?recurse`; `@file` reads a file",
@@ -122,18 +58,14 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
     })?;
     let mut decoded = Vec::with_capacity(entries.len());
     for entry in entries {
-        let key = format!("{}{}", flags.prefix, entry.key);
+        let key = match &flags.prefix {
+            Some(folder) => join_key(folder, &entry.key),
+            None => entry.key,
+        };
         let value = decode_base64(&entry.value).map_err(|error| {
             CliError::Message(format!("Error base 64 decoding value for key {key}: {error}"))
         })?;
         decoded.push((key, entry.flags, value));
-    }
-    let prefix = &flags.prefix;
-    if !prefix.is_empty() && !prefix.ends_with('/') {
-        output.print_diagnostic(&format!(
-            "warning: unlike Consul, lictor adds no slash after the prefix; did you mean \
-             `-prefix {prefix}/`?"
-        ));
     }
     if let Some((key, ..)) = decoded.iter().find(|(key, ..)| key.starts_with('/')) {
         output.print_diagnostic(&format!(
@@ -159,6 +91,15 @@ pub(super) fn import(flags: &ImportFlags, output: &mut Output) -> Result<(), Cli
         let verb = if existing.contains(key) { "overwrite" } else { "create" };
         output.print_line(&format!("Would {verb}: {key}"))
     })
+}
+
+/// Joins a folder and a key with one slash, as Consul does.
+fn join_key(folder: &str, key: &str) -> String {
+    let key = key.trim_start_matches('/');
+    match folder.trim_matches('/') {
+        "" => key.to_owned(),
+        folder => format!("{folder}/{key}"),
+    }
 }
 
 /// A key, its flags and its value.
