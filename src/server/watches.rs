@@ -14,7 +14,7 @@ use lictor_api::HttpCaller;
 use lictor_api::router::HttpService;
 use lictor_base::model::config::watch::{WatchDefinition, WatchProgress};
 use lictor_base::model::http::{
-    AclMarks, FILTERED_HEADER, LIST_DENIED_MESSAGE, PREFIX_DENIED_HEADER, PREFIX_DENIED_MESSAGE,
+    LIST_DENIED_MESSAGE, PREFIX_DENIED_HEADER, PREFIX_DENIED_MESSAGE, WHOLE_PREFIX_DENIED,
 };
 use lictor_base::model::limits::CLIENT_BODY_BYTES_MAX;
 use lictor_base::model::report::problem_watch::{
@@ -228,12 +228,8 @@ impl WatchRunner {
             to_bytes(body, CLIENT_BODY_BYTES_MAX).await.map_err(|error| error.to_string())?;
         let index =
             head.headers.get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
-        let marks = AclMarks {
-            is_prefix_denied: head.headers.contains_key(PREFIX_DENIED_HEADER),
-            is_filtered: head.headers.contains_key(FILTERED_HEADER),
-            has_token: !watch.token.is_empty(),
-        };
-        let was_denied = std::mem::replace(is_denied, marks.is_prefix_denied);
+        let denied = head.headers.get(PREFIX_DENIED_HEADER);
+        let was_denied = std::mem::replace(is_denied, denied.is_some());
         if *is_denied && !was_denied {
             tracing::warn!(watch = watch.name, "{PREFIX_DENIED_MESSAGE}");
         }
@@ -241,7 +237,9 @@ impl WatchRunner {
             (StatusCode::OK, Some(index)) => {
                 Ok((index, serde_json::from_slice(&body).map_err(|error| error.to_string())?))
             }
-            (StatusCode::NOT_FOUND, Some(_)) if marks.may_hide_keys() => {
+            (StatusCode::NOT_FOUND, Some(_))
+                if denied.is_some_and(|it| it == WHOLE_PREFIX_DENIED) =>
+            {
                 Err(LIST_DENIED_MESSAGE.to_owned())
             }
             (StatusCode::NOT_FOUND, Some(index)) => Ok((index, Value::Null)),

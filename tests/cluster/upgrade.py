@@ -113,7 +113,7 @@ class Rollout:
             self.wait_for_addresses("pg", {"192.0.2.2"})
         self.verify(first, "all agents are new again")
         self.wait_for_addresses("pg", {"192.0.2.2"})
-        release = ["maint", f"-http-addr={first.address}:{first.http}", "-disable", "-node=db1", "-service=pg"]
+        release = ["failover", "release", f"-http-addr={first.address}:{first.http}", "-node=db1", "-service=pg"]
         subprocess.run([binary, *release], check=True)
         self.wait_for_addresses("pg", {"192.0.2.1"})
 

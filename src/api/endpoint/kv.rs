@@ -6,7 +6,7 @@ use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use lictor_base::model::http::PREFIX_DENIED_HEADER;
+use lictor_base::model::http::{PREFIX_DENIED_HEADER, WHOLE_PREFIX_DENIED};
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::name::{KvKey, KvPrefix};
 use lictor_base::model::number::Revision;
@@ -109,7 +109,9 @@ async fn read_prefix<T: Clone + Send + Sync + 'static>(
     let mut headers = call.index_and_leader_headers(&index);
     headers.extend(repeatable);
     if !call.acl.can_read_all_with_prefix(NamedResource::Key, prefix) {
-        headers.insert(PREFIX_DENIED_HEADER, HeaderValue::from_static("true"));
+        let can_read_some = call.acl.can_read_any_with_prefix(NamedResource::Key, prefix);
+        let extent = if can_read_some { "true" } else { WHOLE_PREFIX_DENIED };
+        headers.insert(PREFIX_DENIED_HEADER, HeaderValue::from_static(extent));
     }
     Ok((result, headers))
 }

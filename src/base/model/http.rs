@@ -8,34 +8,18 @@ pub const HINT_HEADER: &str = "x-lictor-hint";
 /// rules, and so reveals nothing about the keys that exist.
 pub const PREFIX_DENIED_HEADER: &str = "x-lictor-prefix-denied";
 
+/// The value of [`PREFIX_DENIED_HEADER`] if the token may read no key with the prefix. Otherwise the
+/// value is `true`.
+pub const WHOLE_PREFIX_DENIED: &str = "all";
+
 /// The message for a response with [`PREFIX_DENIED_HEADER`].
 pub const PREFIX_DENIED_MESSAGE: &str =
     "the token may not read all keys with this prefix, so some may be missing";
 
-/// Consul's response header for a list from which ACLs have removed items. Only a caller with a
-/// token receives it.
+/// Consul's response header for a list from which ACLs have removed items.
 pub const FILTERED_HEADER: &str = "x-consul-results-filtered-by-acls";
 
-/// The effect of ACLs on a list of keys, as the headers of the response report it.
-#[derive(Clone, Copy, Debug)]
-pub struct AclMarks {
-    /// See [`PREFIX_DENIED_HEADER`].
-    pub is_prefix_denied: bool,
-    /// See [`FILTERED_HEADER`].
-    pub is_filtered: bool,
-    /// Whether the request had a token.
-    pub has_token: bool,
-}
-
-impl AclMarks {
-    /// Returns whether keys may exist although the list is empty.
-    #[must_use]
-    pub fn may_hide_keys(self) -> bool {
-        self.is_filtered || (self.is_prefix_denied && !self.has_token)
-    }
-}
-
-/// The error of a watch whose list of keys is empty only because of ACLs.
+/// The error of a watch whose token may read no key with its prefix.
 pub const LIST_DENIED_MESSAGE: &str =
     "Permission denied: the token may not read the keys with this prefix";
 

@@ -1,12 +1,12 @@
 //! Starts a user's program, optionally in its own process group, and explains why it cannot run.
 
 use std::io::Read as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{env, io};
 
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
+use nix::unistd::{AccessFlags, Pid, access};
 use tokio::process::{Child, Command};
 
 use crate::platform::huge_pages;
@@ -74,14 +74,28 @@ fn explain_spawn_error(command: &Command, error: io::Error) -> io::Error {
 /// then fail with obscure messages, whereas others, such as Perl, ignore it.
 #[must_use]
 pub fn explain_failed_script(program: &str) -> Option<&'static str> {
-    // The kernel reads no more than this.
-    let mut head = [0; 256];
-    let length = fs_err::File::open(find_program(program)?).ok()?.read(&mut head).ok()?;
-    let head = String::from_utf8_lossy(head.get(..length)?);
+    let head = read_head(&find_program(program)?)?;
+    let head = String::from_utf8_lossy(&head);
     let (line, _) = head.strip_prefix("#!")?.split_once('\n')?;
     let interpreter = line.strip_suffix('\r')?.split_whitespace().next()?;
     (interpreter.ends_with("sh") || interpreter.ends_with("/env"))
         .then_some("the script has CRLF line endings")
+}
+
+/// Returns the file of an executable script that has no `#!` line. A shell runs such a script,
+/// whereas the kernel refuses it.
+#[must_use]
+pub fn find_script_without_interpreter(program: &str) -> Option<PathBuf> {
+    let path = find_program(program).filter(|path| access(path, AccessFlags::X_OK).is_ok())?;
+    let head = read_head(&path)?;
+    (!head.starts_with(b"#!") && !head.contains(&0)).then_some(path)
+}
+
+/// Reads the part of a file from which the kernel decides how to run it.
+fn read_head(path: &Path) -> Option<Vec<u8>> {
+    let mut head = Vec::new();
+    fs_err::File::open(path).ok()?.take(256).read_to_end(&mut head).ok()?;
+    Some(head)
 }
 
 /// Returns the file that a command of this name would run.

@@ -5,7 +5,9 @@ use std::io::{Seek as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
-use lictor_base::model::http::{AclMarks, FILTERED_HEADER, HINT_HEADER, PREFIX_DENIED_HEADER};
+use lictor_base::model::http::{
+    FILTERED_HEADER, HINT_HEADER, PREFIX_DENIED_HEADER, WHOLE_PREFIX_DENIED,
+};
 use lictor_base::model::limits;
 use lictor_base::model::report::consumers::TOOL_HEADER;
 use lictor_base::util::error_chain::root_cause_message;
@@ -103,7 +105,8 @@ pub(super) struct HttpResponse {
     cause: Option<String>,
     /// Whether the request had an ACL token.
     has_token: bool,
-    pub(super) acl_marks: AclMarks,
+    /// Whether the request was for a prefix under which the token may read no key.
+    pub(super) is_whole_prefix_denied: bool,
     pub(super) body: Vec<u8>,
 }
 
@@ -404,12 +407,19 @@ impl AgentClient {
         }
         let (status, cause) = (response.status().as_u16(), hint_header(&response));
         let has_token = self.endpoint.token.as_ref().is_some_and(|token| !token.is_empty());
-        let acl_marks = AclMarks {
-            is_prefix_denied: response.headers().contains_key(PREFIX_DENIED_HEADER),
-            is_filtered: response.headers().contains_key(FILTERED_HEADER),
+        let is_whole_prefix_denied = response
+            .headers()
+            .get(PREFIX_DENIED_HEADER)
+            .is_some_and(|it| it == WHOLE_PREFIX_DENIED);
+        Ok(HttpResponse {
+            status,
+            index,
+            has_leader,
+            cause,
             has_token,
-        };
-        Ok(HttpResponse { status, index, has_leader, cause, has_token, acl_marks, body })
+            is_whole_prefix_denied,
+            body,
+        })
     }
 
     fn remember_if_acl_filtered(&self, response: &reqwest::Response) {

@@ -165,10 +165,11 @@ async fn fetch_watched_data(
 ) -> Result<(u64, Value), CliError> {
     let answer = client.send(request).await?;
     let index = answer.index;
-    let marks = answer.acl_marks;
+    if answer.is_whole_prefix_denied {
+        return Err(CliError::message(LIST_DENIED_MESSAGE));
+    }
     let value = match answer.into_optional_body(ERROR_CONTEXT)? {
         Some(body) => decode_json(ERROR_CONTEXT, &body)?,
-        None if marks.may_hide_keys() => return Err(CliError::message(LIST_DENIED_MESSAGE)),
         None => Value::Null,
     };
     Ok((index.max(1), value))

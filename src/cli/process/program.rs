@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use clap::{ArgAction, Args};
 use lictor_base::platform::process::shell;
-use lictor_base::platform::spawn::find_program;
+use lictor_base::platform::spawn::{find_program, find_script_without_interpreter};
 use regex::Regex;
 use tokio::process::Command;
 
@@ -29,18 +29,22 @@ impl ShellFlags {
     /// arguments.
     ///
     /// # Errors
-    /// Returns an error if several words look like a line for the shell.
+    /// Returns an error if the program is empty, or if several words look like a line for the shell.
     pub(crate) fn parse_program(&self, words: &[OsString]) -> Result<Program, CliError> {
+        if words.first().is_some_and(|word| word.is_empty()) {
+            return Err(CliError::with_hint("The program is empty", "is a shell variable unset?"));
+        }
         let argv = match (self.shell, words) {
             (Some(false), _) => words.to_vec(),
             (Some(true), _) | (None, [] | [_]) => {
                 vec![shell().into(), "-c".into(), words.join(OsStr::new(" "))]
             }
-            (None, [first, ..]) => {
+            (None, [first, arguments @ ..]) => {
                 reject_shell_syntax(first, words)?;
-                // Unlike the kernel, a shell also runs a script that has no `#!` line.
-                let launcher = ["/bin/sh", "-c", r#"exec "$@""#, "sh"].map(OsString::from);
-                [&launcher, words].concat()
+                match first.to_str().and_then(find_script_without_interpreter) {
+                    Some(script) => [&[shell().into(), script.into()], arguments].concat(),
+                    None => words.to_vec(),
+                }
             }
         };
         Ok(Program { argv, name: program_name(words) })

@@ -193,6 +193,14 @@ impl Authorizer {
     }
 
     #[must_use]
+    pub fn can_read_any_with_prefix(&self, kind: NamedResource, prefix: &[u8]) -> bool {
+        match &self.0 {
+            AuthorizerKind::AllowAll => true,
+            AuthorizerKind::Rules(policy) => policy.allows_any_read_under_prefix(kind, prefix),
+        }
+    }
+
+    #[must_use]
     pub fn can_write_any(&self, kind: NamedResource) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,

@@ -320,6 +320,18 @@ impl RuleSet {
             )
     }
 
+    /// Returns whether a rule or the default policy grants read access to some name with this prefix.
+    pub(in crate::acl) fn allows_any_read_under_prefix(
+        &self,
+        kind: NamedResource,
+        prefix: &[u8],
+    ) -> bool {
+        let rules = self.rules_for_resource(kind);
+        let inherited = rules.longest_prefix_access(prefix);
+        rules.access_levels_under(prefix).any(|access| AccessLevel::Read <= access)
+            || self.allows_by_rule_or_default(inherited, AccessLevel::Read, || None)
+    }
+
     /// Returns whether a rule or the default policy grants write access to some resource of this kind.
     pub(in crate::acl) fn allows_any_write(&self, kind: NamedResource) -> bool {
         let rules = self.rules_for_resource(kind);

@@ -131,5 +131,5 @@ class PostgreSQL(Place):
             until(lambda: len(answers) > count + 5, "further answers")
         self.assertEqual({ip for answer in answers for ip in answer}, {standby})
         self.sh(client, at_standby + "psql -c 'CREATE TABLE promoted ()'")
-        client.run("maint", "-disable", "-node", "db1", "-service", "pg")
+        client.run("failover", "release", "-node", "db1", "-service", "pg")
         resolves(client, "pg", primary)

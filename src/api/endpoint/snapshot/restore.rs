@@ -130,18 +130,23 @@ pub(crate) async fn restore_snapshot(
         );
     }
     lines.extend(query_warnings.into_iter().map(|line| line + "\n"));
-    lines.extend(undo_file.as_ref().map(describe_undo));
+    lines.extend(undo_file.map(|file| describe_undo(&api, &file)));
     for SkippedRecords { kind, count, reason, .. } in &provenance.skipped {
         tracing::info!(kind, count, reason, "skipped records of the snapshot");
     }
     Ok(if lines.is_empty() { empty_ok_response() } else { lines.concat().into_response() })
 }
 
-fn describe_undo(UndoFile { server, path }: &UndoFile) -> String {
+fn describe_undo(api: &Api, UndoFile { server, path }: &UndoFile) -> String {
+    // Until all servers record why a token was removed, those that this restore has removed would
+    // count as deleted.
+    let needs_revival = api.services.tokens.is_acl_enabled()
+        && !api.services.reader.load().table_revisions().records_revocations;
     format!(
         "To undo this restore, run this command on the server {:?}, as root or as the agent's user:\n  \
-         lictor snapshot restore {}\n",
+         lictor snapshot restore {}{}\n",
         server.as_str(),
+        if needs_revival { "-revive-tokens " } else { "" },
         quote_for_shell(path)
     )
 }

@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use lictor_base::model::http::is_default_tenant;
 use lictor_base::util::redact::redact;
 use lictor_base::util::text;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -66,6 +67,7 @@ pub(super) fn resolve_endpoint(
     env: &dyn Fn(&str) -> Option<String>,
 ) -> Result<AgentEndpoint, CliError> {
     let env = |name: &str| env(name).filter(|value| !value.is_empty());
+    require_default_tenant(&env)?;
     let pick = |flag: &Option<String>, name: &str| flag.clone().or_else(|| env(name));
     let address = pick(&flags.http_addr, "CONSUL_HTTP_ADDR");
     let address = address.unwrap_or_else(|| "127.0.0.1:8500".to_owned());
@@ -139,6 +141,20 @@ pub(super) fn resolve_endpoint(
         auth,
         tls: (scheme == "https").then_some(tls),
     })
+}
+
+/// Refuses a namespace or partition of Consul Enterprise, because the command would act on the data
+/// that all other clients use.
+fn require_default_tenant(env: &dyn Fn(&str) -> Option<String>) -> Result<(), CliError> {
+    for variable in ["CONSUL_NAMESPACE", "CONSUL_PARTITION"] {
+        if let Some(name) = env(variable).filter(|name| !is_default_tenant(name)) {
+            return Err(CliError::with_hint(
+                format!("{variable} is {name:?}, but lictor has no namespaces or partitions"),
+                format!("unset {variable} to use the data that all clients share"),
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Percent-encodes a query parameter value or a path segment.

@@ -16,8 +16,8 @@ pub(crate) struct Flags {
     #[arg(long)]
     cas: bool,
     /// The `ModifyIndex` for `-cas`
-    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
-    modify_index: u64,
+    #[arg(long, value_name = "NUMBER")]
+    modify_index: Option<u64>,
     /// Deletes all keys under the prefix
     #[arg(long)]
     recurse: bool,
@@ -39,10 +39,10 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
     let refused = |message: &str| Err(CliError::message(message));
     match (flags.cas, flags.modify_index, flags.recurse) {
-        (true, 0, _) => return refused("Must specify -modify-index with -cas!"),
-        (false, 1.., _) => return refused("Cannot specify -modify-index without -cas!"),
+        (true, None | Some(0), _) => return refused("Must specify -modify-index with -cas!"),
+        (false, Some(_), _) => return refused("Cannot specify -modify-index without -cas!"),
         (true, _, true) => return refused("Cannot specify both -cas and -recurse!"),
-        (true, _, false) | (false, 0, _) => {}
+        (true, _, false) | (false, None, _) => {}
     }
     if flags.force && !flags.recurse {
         return refused("-force may only be provided with -recurse");
@@ -61,8 +61,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if flags.recurse {
         request = request.with_param("recurse", None);
     }
-    if flags.cas {
-        request = request.with_param("cas", Some(flags.modify_index.to_string()));
+    if let Some(index) = flags.modify_index {
+        request = request.with_param("cas", Some(index.to_string()));
     }
     if !decode_json::<bool>(&context, &client.fetch(&request)?)? {
         return Err(CliError::Message(format!("{context}: CAS failed")));

@@ -53,7 +53,11 @@ pub(super) fn disable(
 ) -> Result<(), CliError> {
     let request = flags.with_target(ApiRequest::delete("Error disabling maintenance", PATH));
     let (request, target) = (flags.wait.apply_to(request), describe_target(flags));
-    if client.fetch_json(&request).map_err(|error| explain_not_found(client, flags, error))? {
+    // A server of release 0.19 would release the hold instead.
+    let has_only_hold = find_own(client, flags, MaintenanceKind::Failover).is_some()
+        && find_own(client, flags, MaintenanceKind::Cluster).is_none();
+    let explain = |error| explain_not_found(client, flags, error);
+    if !has_only_hold && client.fetch_json(&request).map_err(explain)? {
         output.print_line(&format!("Maintenance is now disabled for {target}"))?;
     } else {
         output.print_line(&format!("The cluster stores no maintenance for {target}"))?;
@@ -94,7 +98,7 @@ fn find_own(
     })
 }
 
-/// Returns nothing after an error, because the result only adds notes.
+/// Returns nothing after an error, which the request that makes the change reports.
 fn fetch_related(client: &AgentClient, flags: &Flags) -> Vec<MaintenanceReport> {
     client
         .try_fetch_json(&flags.with_target(ApiRequest::get(LIST_CONTEXT, PATH)))

@@ -48,20 +48,46 @@ pub(super) fn run(
     let before = fetch_drain_report(client, flags)?;
     confirm_draining_last_instance(client, flags, &before, output)?;
     set_maintenance(client, flags, true, output)?;
-    let after = wait_until_out(client, flags)?;
-    let emptied = before.serving.intersection(&after.unavailable);
-    let emptied = format_names(emptied.filter(|name| !before.last_of.contains(*name)));
-    if !emptied.is_empty() && !flags.drain.force {
-        set_maintenance(client, flags, false, output)?;
-        return Err(CliError::with_hint(
-            format!(
-                "Not drained: the other instances of {emptied} have left DNS in the meantime, so \
-                 this maintenance was ended"
-            ),
-            "leave the process running, and try again when another instance is healthy",
-        ));
+    let after = poll_report(client, flags, |it| it.is_out)?;
+    end_if_none_remains(client, flags, &before, &after, output)?;
+    let total = wait_for_caches(flags, &after, output)?;
+    // The instance of a drain that has given way to this one returns only after its checks have run.
+    let last = poll_report(client, flags, |it| {
+        !it.is_out || emptied_services(flags, &before, it).is_empty()
+    })?;
+    end_if_none_remains(client, flags, &before, &last, output)?;
+    output.print_line(&format!(
+        "Drained: the process may be stopped now, unless a client caches addresses for over {total}"
+    ))
+}
+
+/// Returns the names of the services that have lost their last healthy instance without the user's
+/// consent.
+fn emptied_services(flags: &Flags, before: &DrainReport, now: &DrainReport) -> String {
+    let emptied = before.serving.intersection(&now.unavailable);
+    format_names(emptied.filter(|name| !flags.drain.force && !before.last_of.contains(*name)))
+}
+
+/// Ends the maintenance and fails if the other instances of a service have left DNS.
+fn end_if_none_remains(
+    client: &AgentClient,
+    flags: &Flags,
+    before: &DrainReport,
+    now: &DrainReport,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    let emptied = emptied_services(flags, before, now);
+    if emptied.is_empty() {
+        return Ok(());
     }
-    wait_for_caches(client, flags, &after, output)
+    set_maintenance(client, flags, false, output)?;
+    Err(CliError::with_hint(
+        format!(
+            "Not drained: the other instances of {emptied} have left DNS in the meantime, so this \
+             maintenance was ended"
+        ),
+        "leave the process running, and try again when another instance is healthy",
+    ))
 }
 
 /// Prompts the user for confirmation if the maintenance would remove the last healthy instance of a
@@ -97,44 +123,45 @@ fn format_names<'a>(services: impl Iterator<Item = &'a String>) -> String {
     services.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
 }
 
-/// Waits until the maintenance has reached the catalog, which removes the instances from DNS
-/// answers.
-fn wait_until_out(client: &AgentClient, flags: &Flags) -> Result<DrainReport, CliError> {
+/// Returns the first report that satisfies `is_final`, or the last one if the time runs out.
+///
+/// # Errors
+/// Returns an error if the catalog does not show the maintenance in that report, either because it
+/// has not arrived or because somebody has ended it.
+fn poll_report(
+    client: &AgentClient,
+    flags: &Flags,
+    is_final: impl Fn(&DrainReport) -> bool,
+) -> Result<DrainReport, CliError> {
+    let mut report = fetch_drain_report(client, flags)?;
     for _ in 0..POLLS_MAX {
-        let report = fetch_drain_report(client, flags)?;
-        if report.is_out {
-            return Ok(report);
+        if is_final(&report) {
+            break;
         }
         sleep(POLL_INTERVAL);
+        report = fetch_drain_report(client, flags)?;
     }
-    Err(not_drained_error())
+    if !report.is_out {
+        return Err(CliError::with_hint(
+            "Not drained: the catalog does not show the maintenance",
+            "leave the process running, and check the agent's log",
+        ));
+    }
+    Ok(report)
 }
 
 /// Waits for the longest DNS TTL plus `-grace`, so that resolvers have dropped the instances too.
+/// Returns that time.
 fn wait_for_caches(
-    client: &AgentClient,
     flags: &Flags,
     report: &DrainReport,
     output: &mut Output,
-) -> Result<(), CliError> {
+) -> Result<GoDuration, CliError> {
     let ttl = Duration::from_secs(report.ttl.into());
     let [total, ttl] = [ttl + flags.drain.grace.unwrap_or(GRACE_DEFAULT), ttl].map(GoDuration);
     output.print_line(&format!("Waiting {total}: the longest TTL is {ttl}"))?;
     sleep(total.0);
-    // The maintenance may have been disabled in the meantime.
-    if !fetch_drain_report(client, flags)?.is_out {
-        return Err(not_drained_error());
-    }
-    output.print_line(&format!(
-        "Drained: the process may be stopped now, unless a client caches addresses for over {total}"
-    ))
-}
-
-fn not_drained_error() -> CliError {
-    CliError::with_hint(
-        "Not drained: the catalog does not show the maintenance",
-        "leave the process running, and check the agent's log",
-    )
+    Ok(total)
 }
 
 fn fetch_drain_report(client: &AgentClient, flags: &Flags) -> Result<DrainReport, CliError> {
