@@ -4,6 +4,7 @@ pub mod backoff;
 pub mod base64;
 pub mod config_error;
 pub mod error_chain;
+pub mod go_escape;
 pub mod list;
 pub mod lock;
 pub mod pattern;

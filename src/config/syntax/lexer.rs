@@ -9,6 +9,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use lictor_base::util::go_escape::GoEscape;
+
 use crate::error::{ConfigError, SourceLocation};
 use crate::syntax::json::LineIndex;
 use crate::syntax::unicode::hint_for_stray_char;
@@ -277,37 +279,12 @@ impl<'a> HclLexer<'a> {
 
     /// Decodes an escape sequence whose backslash has already been consumed.
     fn scan_escape(&mut self, offset: usize) -> Result<char, ConfigError> {
-        let illegal = |lexer: &Self| {
-            lexer
-                .error_at(offset, "illegal escape in a string")
-                .with_hint("write a backslash as `\\\\`")
+        let Some((value, rest)) = GoEscape::parse(self.rest()) else {
+            let error = self.error_at(offset, "illegal escape in a string");
+            return Err(error.with_hint("write a backslash as `\\\\`"));
         };
-        let (radix, digits) = match self.next_char() {
-            Some('a') => return Ok('\u{7}'),
-            Some('b') => return Ok('\u{8}'),
-            Some('f') => return Ok('\u{c}'),
-            Some('n') => return Ok('\n'),
-            Some('r') => return Ok('\r'),
-            Some('t') => return Ok('\t'),
-            Some('v') => return Ok('\u{b}'),
-            Some('\\') => return Ok('\\'),
-            Some('"') => return Ok('"'),
-            Some('x') => (16, 2),
-            Some('u') => (16, 4),
-            Some('U') => (16, 8),
-            Some('0'..='7') => {
-                self.offset -= 1;
-                (8, 3)
-            }
-            _ => return Err(illegal(self)),
-        };
-        let mut code = 0_u32;
-        for _ in 0..digits {
-            let digit =
-                self.next_char().and_then(|c| c.to_digit(radix)).ok_or_else(|| illegal(self))?;
-            code = code.checked_mul(radix).map_or(u32::MAX, |code| code.saturating_add(digit));
-        }
-        char::from_u32(code).ok_or_else(|| illegal(self))
+        self.offset += self.rest().len() - rest.len();
+        Ok(value.to_char())
     }
 
     fn scan_heredoc(&mut self) -> Result<HclToken, ConfigError> {

@@ -1,5 +1,7 @@
 //! Parses quoted strings and integers the way Go does.
 
+use lictor_base::util::go_escape::GoEscape;
+
 /// Unescapes the contents of a double-quoted string like Go's `strconv.Unquote`. Returns `None` if
 /// they are invalid.
 pub(in crate::request::filter) fn unquote(contents: &str) -> Option<String> {
@@ -7,55 +9,21 @@ pub(in crate::request::filter) fn unquote(contents: &str) -> Option<String> {
     let mut rest = contents;
     while let Some(c) = rest.chars().next() {
         rest = rest.get(c.len_utf8()..)?;
-        match c {
+        let value = match c {
             '\n' => return None,
-            '\\' => rest = decode_escape_sequence(rest, &mut bytes)?,
-            plain => bytes.extend_from_slice(plain.encode_utf8(&mut [0; 4]).as_bytes()),
+            '\\' => {
+                let (value, after) = GoEscape::parse(rest)?;
+                rest = after;
+                value
+            }
+            plain => GoEscape::Char(plain),
+        };
+        match value {
+            GoEscape::Byte(byte) => bytes.push(byte),
+            GoEscape::Char(c) => bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
     String::from_utf8(bytes).ok()
-}
-
-/// Decodes the escape sequence after a backslash into `bytes`, and returns the remaining input.
-fn decode_escape_sequence<'t>(text: &'t str, bytes: &mut Vec<u8>) -> Option<&'t str> {
-    let escape = text.chars().next()?;
-    let rest = text.get(escape.len_utf8()..)?;
-    let plain = match escape {
-        'a' => 0x07,
-        'b' => 0x08,
-        'f' => 0x0c,
-        'n' => b'\n',
-        'r' => b'\r',
-        't' => b'\t',
-        'v' => 0x0b,
-        '\\' => b'\\',
-        'x' => {
-            let (code, rest) = parse_digits(rest, 2, 16)?;
-            bytes.push(u8::try_from(code).ok()?);
-            return Some(rest);
-        }
-        'u' | 'U' => {
-            let (code, rest) = parse_digits(rest, if escape == 'u' { 4 } else { 8 }, 16)?;
-            let character = char::from_u32(code)?;
-            bytes.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-            return Some(rest);
-        }
-        '0'..='7' => {
-            let (code, rest) = parse_digits(text, 3, 8)?;
-            bytes.push(u8::try_from(code).ok()?);
-            return Some(rest);
-        }
-        _ => return None,
-    };
-    bytes.push(plain);
-    Some(rest)
-}
-
-/// Parses exactly `count` digits, and returns their value and the remaining input.
-fn parse_digits(text: &str, count: usize, base: u32) -> Option<(u32, &str)> {
-    let (digits, rest) = text.split_at_checked(count)?;
-    let is_digits = digits.chars().all(|digit| digit.is_digit(base));
-    is_digits.then(|| u32::from_str_radix(digits, base).ok())?.map(|code| (code, rest))
 }
 
 /// Quotes and escapes a string so that the filter parser reads it back unchanged.

@@ -1,5 +1,7 @@
 //! Splits a template into literal text and tokenized actions.
 
+use lictor_base::util::go_escape::GoEscape;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TemplateChunk {
     /// Literal text between actions, already trimmed next to `{{-` and `-}}`.
@@ -158,34 +160,20 @@ impl<'a> TemplateLexer<'a> {
 
     fn scan_string(&mut self) -> Result<TemplateToken, String> {
         let mut text = String::new();
-        let mut chars = self.rest.char_indices().skip(1);
-        while let Some((at, ch)) = chars.next() {
+        let mut chars = self.rest.get(1..).unwrap_or_default().chars();
+        while let Some(ch) = chars.next() {
             match ch {
                 '"' => {
-                    self.consume(at + 1);
+                    self.rest = chars.as_str();
                     return Ok(TemplateToken::Text(text));
                 }
-                '\\' => text.push(match chars.next() {
-                    Some((_, 'n')) => '\n',
-                    Some((_, 't')) => '\t',
-                    Some((_, 'r')) => '\r',
-                    Some((_, same @ ('"' | '\\'))) => same,
-                    Some((_, digits @ ('x' | 'u'))) => {
-                        let length = if digits == 'x' { 2 } else { 4 };
-                        let digits: String =
-                            chars.by_ref().take(length).map(|(_, digit)| digit).collect();
-                        let code = u32::from_str_radix(&digits, 16).ok().and_then(char::from_u32);
-                        code.filter(|_| digits.len() == length)
-                            .ok_or_else(|| format!("`{digits}` is not a valid character code"))?
-                    }
-                    Some((_, other)) => {
-                        let other = other.escape_default();
-                        return Err(format!(
-                            "`\\{other}` is not a valid escape; write `\\\\{other}`, or enclose the string in `` ` ``"
-                        ));
-                    }
-                    None => break,
-                }),
+                '\\' => {
+                    let Some(first) = chars.clone().next() else { break };
+                    let (value, rest) = GoEscape::parse(chars.as_str())
+                        .ok_or_else(|| invalid_escape_error(first))?;
+                    text.push(value.to_char());
+                    chars = rest.chars();
+                }
                 ch => text.push(ch),
             }
         }
@@ -201,6 +189,13 @@ impl<'a> TemplateLexer<'a> {
 
 fn is_identifier_char(ch: char) -> bool {
     ch.is_alphanumeric() || ch == '_'
+}
+
+fn invalid_escape_error(first: char) -> String {
+    let first = first.escape_default();
+    format!(
+        "`\\{first}` is not a valid escape; write `\\\\{first}`, or enclose the string in `` ` ``"
+    )
 }
 
 fn unclosed_action_error() -> String {
