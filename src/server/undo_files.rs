@@ -114,7 +114,7 @@ impl UndoFiles {
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
         let view = self.reader.load_full();
         let generation = format!("{:012}-", view.table_revisions().restored.0);
-        let time = clock::now().to_string().replace(['-', ':'], "");
+        let time = clock::now().to_iso8601_basic();
         let path = std::path::absolute(directory.join(format!("{generation}{time}.snap")))?;
         let partial = directory.join(PARTIAL_NAME);
         if let Err(error) = self.write_snapshot(&view, meta, &partial) {

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use data_encoding::BASE32_DNSSEC;
 use data_encoding::HEXUPPER_PERMISSIVE;
-use time::{Date, Month, OffsetDateTime, PrimitiveDateTime, Time};
+use time::UtcDateTime;
+use time::format_description::BorrowedFormatItem;
+use time::macros::format_description;
 
 use crate::zone::field::TokenCursor;
 use crate::zone::lexer::{ZoneSyntaxError, ZoneToken};
@@ -58,29 +60,21 @@ pub(super) fn encode_timestamp(
 }
 
 fn parse_timestamp(text: &str) -> Option<u32> {
-    let part = |from: usize, to: usize| {
-        let digits = text.get(from..to)?;
-        let is_number = digits.bytes().all(|digit| digit.is_ascii_digit());
-        if is_number { digits.parse::<u16>().ok() } else { None }
-    };
-    let two_digits = |from: usize| part(from, from + 2).and_then(|part| u8::try_from(part).ok());
-    let month = Month::try_from(two_digits(4)?).ok()?;
-    let date = Date::from_calendar_date(part(0, 4)?.into(), month, two_digits(6)?).ok()?;
-    let time = Time::from_hms(two_digits(8)?, two_digits(10)?, two_digits(12)?).ok()?;
-    let seconds = PrimitiveDateTime::new(date, time).assume_utc().unix_timestamp();
+    // A year may have a sign, which this format does not allow.
+    let digits = Some(text).filter(|it| it.bytes().all(|byte| byte.is_ascii_digit()))?;
+    let seconds = UtcDateTime::parse(digits, TIMESTAMP_FORMAT).ok()?.unix_timestamp();
     // RFC 4034 §3.1.5: the 32-bit timestamp wraps around in 2106.
     u32::try_from(seconds.rem_euclid(1 << 32)).ok()
 }
 
 /// Formats seconds since 1970 as `YYYYMMDDHHmmSS`.
 pub(super) fn format_timestamp(seconds: u32) -> String {
-    let Ok(at) = OffsetDateTime::from_unix_timestamp(seconds.into()) else {
-        return seconds.to_string();
-    };
-    let (year, month, day) = (at.year(), u8::from(at.month()), at.day());
-    let (hour, minute, second) = at.to_hms();
-    format!("{year:04}{month:02}{day:02}{hour:02}{minute:02}{second:02}")
+    let time = UtcDateTime::from_unix_timestamp(seconds.into()).ok();
+    time.and_then(|it| it.format(TIMESTAMP_FORMAT).ok()).unwrap_or_else(|| seconds.to_string())
 }
+
+const TIMESTAMP_FORMAT: &[BorrowedFormatItem<'_>] =
+    format_description!("[year][month][day][hour][minute][second]");
 
 /// Parses a hexadecimal NSEC3 salt and appends it with a length prefix. `-` means an empty salt.
 pub(super) fn encode_salt(token: ZoneToken<'_>, wire: &mut Vec<u8>) -> Result<(), ZoneSyntaxError> {

@@ -19,8 +19,6 @@ use lictor_state::acl::{PolicyTemplate, TokenError};
 use lictor_state::catalog::command::{AclBootstrap, AclDelete};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, Rejection, View};
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::Api;
 use crate::endpoint::acl::links::{
@@ -354,9 +352,8 @@ fn is_expiry_changed(input: &TokenInput, existing: &AclToken) -> Result<bool, Ap
 
 /// Parses an RFC 3339 timestamp.
 fn parse_expiration_time(text: &str) -> Result<Now, ApiError> {
-    let invalid = |_| ApiError::refused("Invalid Token: ExpirationTime is not a valid time");
-    let time = OffsetDateTime::parse(text, &Rfc3339).map_err(invalid)?;
-    Ok(Now(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0)))
+    Now::from_rfc3339(text)
+        .map_err(|_| ApiError::refused("Invalid Token: ExpirationTime is not a valid time"))
 }
 
 /// Returns the expiry requested for a new token, or `None` if it never expires.

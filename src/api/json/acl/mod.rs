@@ -370,8 +370,7 @@ fn format_timestamp(timestamp: Now) -> String {
     if timestamp == Now::default() {
         return "0001-01-01T00:00:00Z".to_owned();
     }
-    let (date, time) = timestamp.format_date_and_time();
-    format!("{date}T{time}.{:03}Z", timestamp.0 % 1_000)
+    timestamp.to_rfc3339_with_millis()
 }
 
 /// Hashes an object's content. Clients only use the hash to detect changes, so it need not match

@@ -1,12 +1,13 @@
 //! Defines timestamps that are passed as arguments, and parses and formats Go-style durations.
 
+mod calendar;
+
 mod past;
 
 use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use time::UtcDateTime;
 
 pub use self::past::{InvalidPastTime, PastTime};
 
@@ -37,25 +38,6 @@ impl Now {
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_millis(self.0.saturating_sub(earlier.0))
-    }
-
-    /// Formats the UTC date and time of day, such as `2026-11-23` and `16:12:50`. Saturates at the
-    /// year 9999.
-    #[must_use]
-    pub fn format_date_and_time(self) -> (String, String) {
-        let seconds = i64::try_from(self.0 / 1_000).unwrap_or(i64::MAX);
-        let date_time = UtcDateTime::from_unix_timestamp(seconds).unwrap_or(UtcDateTime::MAX);
-        let (year, month, day) = (date_time.year(), u8::from(date_time.month()), date_time.day());
-        let (hour, minute, second) = date_time.as_hms();
-        (format!("{year:04}-{month:02}-{day:02}"), format!("{hour:02}:{minute:02}:{second:02}"))
-    }
-}
-
-/// Formats as RFC 3339 with second precision, such as `2026-11-23T16:12:50Z`.
-impl fmt::Display for Now {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (date, time) = self.format_date_and_time();
-        write!(out, "{date}T{time}Z")
     }
 }
 

@@ -4,9 +4,6 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
-
 use crate::model::time::{GoDuration, Now, parse_duration};
 
 /// A point in time, such as `8h`, `2d12h`, `2026-11-23` or `2026-11-23T16:00:00Z`.
@@ -61,23 +58,6 @@ impl fmt::Display for PastTime {
             Self::Ago(duration) => GoDuration(*duration).fmt(out),
             Self::At(time) => out.write_str(&time.to_rfc3339_with_millis()),
         }
-    }
-}
-
-impl Now {
-    /// Parses an RFC 3339 time. One before the epoch becomes the epoch.
-    ///
-    /// # Errors
-    /// Returns an error if `text` has another format.
-    pub fn from_rfc3339(text: &str) -> Result<Self, time::error::Parse> {
-        let ms = OffsetDateTime::parse(text, &Rfc3339)?.unix_timestamp_nanos() / 1_000_000;
-        Ok(Self(u64::try_from(ms).unwrap_or(0)))
-    }
-
-    #[must_use]
-    pub fn to_rfc3339_with_millis(self) -> String {
-        let (date, time) = self.format_date_and_time();
-        format!("{date}T{time}.{:03}Z", self.0 % 1_000)
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 }
 
 fn backup_name(time: Now) -> String {
-    format!("lictor-{}.snap", time.to_string().replace(['-', ':'], ""))
+    format!("lictor-{}.snap", time.to_iso8601_basic())
 }
 
 /// Returns the backups that are neither among the `keep` newest ones, nor the newest one of any of

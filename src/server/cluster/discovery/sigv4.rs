@@ -19,9 +19,8 @@ pub(super) fn sign(
     credentials: &AwsCredentials,
     now: Now,
 ) -> Vec<(&'static str, String)> {
-    let (date, time) = now.format_date_and_time();
-    let date = date.replace('-', "");
-    let timestamp = format!("{date}T{}Z", time.replace(':', ""));
+    let timestamp = now.to_iso8601_basic();
+    let date = timestamp.split('T').next().unwrap_or_default();
     // The canonical request requires this alphabetical order.
     let mut headers = vec![
         ("content-type", "application/x-www-form-urlencoded".to_owned()),
@@ -33,7 +32,7 @@ pub(super) fn sign(
     let lines: Vec<_> = headers.iter().map(|(name, value)| format!("{name}:{value}")).collect();
     let canonical =
         format!("POST\n/\n\n{}\n\n{names}\n{}", lines.join("\n"), sha256_hex(request.body));
-    let scope = [date.as_str(), request.region, "ec2", "aws4_request"];
+    let scope = [date, request.region, "ec2", "aws4_request"];
     let secret = format!("AWS4{}", credentials.secret_access_key).into_bytes();
     let key = scope.into_iter().fold(secret, |key, part| hmac_sha256(&key, part));
     let scope = scope.join("/");

@@ -118,8 +118,7 @@ impl MetricsRecorder {
 
     /// Returns the metrics accumulated since startup.
     pub(crate) fn cumulative_snapshot(&self, now: Now) -> MetricsSnapshot {
-        let mut snapshot =
-            MetricsSnapshot { timestamp: clock::format_go_time(now), ..Default::default() };
+        let mut snapshot = MetricsSnapshot { timestamp: now.to_go_time(), ..Default::default() };
         self.registry.counters.for_each(|key, counter| {
             snapshot.counters.push(build_metric(key, to_f64(counter.load(Ordering::Relaxed))));
         });
@@ -173,7 +172,7 @@ impl MetricsRecorder {
 
     /// Returns the metrics of the current interval, omitting those that were not updated in it.
     fn current_interval_snapshot(&self, intervals: &IntervalState) -> MetricsSnapshot {
-        let timestamp = clock::format_go_time(intervals.started_at);
+        let timestamp = intervals.started_at.to_go_time();
         let mut snapshot = MetricsSnapshot { timestamp, ..Default::default() };
         self.registry.counters.for_each(|key, counter| {
             let before = intervals.counters_at_start.get(key).copied().unwrap_or_default();
