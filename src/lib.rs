@@ -79,7 +79,7 @@
 //! | | `problems` | the agent's current problems, which components raise and end |
 //! | | `accept` | accepts connections and limits them per client |
 //! | | `network` | opens TCP connections on the system's network or the simulator's |
-//! | | `durable` | replaces small files atomically |
+//! | | `durable` | replaces files atomically |
 //! | | `platform` | everything that differs between Linux and macOS: UDP batches, `/proc`, limits |
 //! | | `tls` | certificates and peer verification, with rustls |
 //! | | `http_client` | builds HTTP clients, and limits their responses |

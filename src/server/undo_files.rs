@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fs_err as fs;
-use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_api::UndoFile;
+use lictor_base::durable::{AtomicFile, Durability};
 use lictor_base::model::limits::{STAGED_RESTORE_IDLE_MAX, UNDO_FILES_MAX};
 use lictor_base::model::marker::UNKNOWN_RPC_METHOD;
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -116,34 +116,31 @@ impl UndoFiles {
         let generation = format!("{:012}-", view.table_revisions().restored.0);
         let time = clock::now().to_iso8601_basic();
         let path = std::path::absolute(directory.join(format!("{generation}{time}.snap")))?;
-        let partial = directory.join(PARTIAL_NAME);
-        if let Err(error) = self.write_snapshot(&view, meta, &partial) {
-            // The file may never have been created.
-            let _ = fs::remove_file(&partial);
-            return Err(error);
-        }
-        fs::rename(&partial, &path)?;
-        fs::File::open(directory)?.sync_all()?;
+        let mut new = AtomicFile::create(&path, &directory.join(PARTIAL_NAME))?;
+        self.write_snapshot(&view, meta, &mut new.file)?;
+        new.commit(Durability::New)?;
         for old in list_displaced_files(directory, &path, &generation)? {
             fs::remove_file(old)?;
         }
         Ok(path)
     }
 
-    fn write_snapshot(&self, view: &View, meta: ArchiveMeta, path: &Path) -> io::Result<()> {
+    fn write_snapshot(
+        &self,
+        view: &View,
+        meta: ArchiveMeta,
+        file: &mut fs::File,
+    ) -> io::Result<()> {
         let now = clock::now();
         let meta = ArchiveMeta {
             cluster: meta.cluster,
             denies_by_default: meta.denies_by_default,
             ..ArchiveMeta::new(view.revision().0, meta.term, now.0, meta.configuration.servers)
         };
-        let mut options = fs::OpenOptions::new();
-        let file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
         // The restore itself needs room for another copy of the uploaded snapshot.
         let reserved_bytes = view.restore_in_progress().map_or(0, |it| it.size_bytes());
-        let mut writer = SpaceCheckingWriter { file, raft: &self.raft, reserved_bytes };
-        archive::write(view, &self.datacenter, meta, now, &mut writer)?;
-        writer.file.sync_all()
+        let writer = SpaceCheckingWriter { file, raft: &self.raft, reserved_bytes };
+        archive::write(view, &self.datacenter, meta, now, writer)
     }
 }
 
@@ -173,7 +170,7 @@ fn list_displaced_files(
 
 /// Fails before the disk is so full that the server would stop accepting writes.
 struct SpaceCheckingWriter<'a> {
-    file: fs::File,
+    file: &'a mut fs::File,
     raft: &'a RaftNode,
     reserved_bytes: u64,
 }

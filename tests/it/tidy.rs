@@ -60,6 +60,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
             "raft_threads",
             "model",
             "supervise",
+            "durable",
             "platform",
             "acl",
             "catalog",
@@ -165,6 +166,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
         &[
             "model",
             "http_client",
+            "durable",
             "platform",
             "signer",
             "acl",

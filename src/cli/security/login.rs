@@ -6,8 +6,8 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use clap::Args;
-use fs_err::os::unix::fs::OpenOptionsExt as _;
-use fs_err::{self as fs, OpenOptions};
+use fs_err as fs;
+use lictor_base::durable::{AtomicFile, Durability};
 use reqwest::Method;
 use serde_json::{Map, Value, json};
 
@@ -90,9 +90,9 @@ fn write_token_to_file(sink: &Path, secret: &str) -> io::Result<()> {
     }
     let mut temp_path = sink.clone().into_os_string();
     temp_path.push(format!(".{}.tmp", std::process::id()));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temp_path)?;
-    let written = file.write_all(secret.as_bytes()).and_then(|()| fs::rename(&temp_path, &sink));
-    written.inspect_err(|_| drop(fs::remove_file(&temp_path)))
+    let mut new = AtomicFile::create(&sink, Path::new(&temp_path))?;
+    new.file.write_all(secret.as_bytes())?;
+    new.commit(Durability::ProcessCrash)
 }
 
 /// Gives an HTTP 403 error this `hint`. The default hints are about the request's ACL token, and

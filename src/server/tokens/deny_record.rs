@@ -7,7 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use lictor_base::durable;
+use lictor_base::durable::{self, Durability};
 use lictor_base::model::cluster::member::MemberStatus;
 use lictor_config::Config;
 use serde::{Deserialize, Serialize};
@@ -114,8 +114,8 @@ impl DenyRecord {
     }
 
     pub(crate) fn write(self, data_dir: &Path) -> io::Result<()> {
-        durable::write_atomically(&data_dir.join(Self::FILE_NAME), &serde_json::to_vec(&self)?)?;
-        fs_err::File::open(data_dir)?.sync_all()
+        let json = serde_json::to_vec(&self)?;
+        durable::write_with_durability(&data_dir.join(Self::FILE_NAME), &json, Durability::New)
     }
 }
 

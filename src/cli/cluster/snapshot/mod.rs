@@ -8,11 +8,11 @@ mod file_name;
 
 use std::fs::File;
 use std::io::{self, Seek as _, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use fs_err::os::unix::fs::OpenOptionsExt as _;
+use lictor_base::durable::{AtomicFile, Durability};
 use lictor_base::model::time::{GoDuration, parse_duration};
 use lictor_config::RULE_PARSER;
 use lictor_state::catalog::archive::{
@@ -159,40 +159,15 @@ fn save_and_report(
 ) -> Result<ArchiveMeta, CliError> {
     let mut unverified = file.as_os_str().to_owned();
     unverified.push(format!("{UNVERIFIED_SUFFIX}{}", std::process::id()));
-    let unverified = PathBuf::from(unverified);
-    let saved = download_and_verify_snapshot(client, request, &unverified).and_then(|archive| {
-        fs_err::rename(&unverified, file)
-            .map_err(io_error_with_context("Error renaming snapshot file"))?;
-        Ok(archive.meta)
-    });
-    if saved.is_err() {
-        // Ignore the error: the file may never have been created.
-        let _ = fs_err::remove_file(&unverified);
-    }
-    let meta = saved?;
+    let mut new = AtomicFile::create(file, Path::new(&unverified))
+        .map_err(io_error_with_context("Error writing unverified snapshot file"))?;
+    client.stream_blocking(request, |chunk| new.file.write_all(chunk).map_err(CliError::File))?;
+    let downloaded = open_file(new.file.path())?;
+    let meta = read_and_verify_snapshot(downloaded, "Error verifying snapshot file")?.meta;
+    new.commit(Durability::OldOrNew)
+        .map_err(io_error_with_context("Error renaming snapshot file"))?;
     output.print_text(&format!("Saved and verified snapshot to index {}", meta.index))?;
     Ok(meta)
-}
-
-fn download_and_verify_snapshot(
-    client: &AgentClient,
-    request: &ApiRequest<'_>,
-    path: &Path,
-) -> Result<Archive, CliError> {
-    // Use mode 0600, because the snapshot contains the secrets of all tokens.
-    let mut unverified = fs_err::OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)
-        .map_err(io_error_with_context("Error writing unverified snapshot file"))?;
-    client.stream_blocking(request, |chunk| unverified.write_all(chunk).map_err(CliError::File))?;
-    unverified
-        .flush()
-        .and_then(|()| unverified.sync_all())
-        .map_err(io_error_with_context("Error writing unverified snapshot file"))?;
-    read_and_verify_snapshot(open_file(path)?, "Error verifying snapshot file")
 }
 
 fn restore(flags: &RestoreFlags, output: &mut Output) -> Result<(), CliError> {

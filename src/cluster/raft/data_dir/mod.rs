@@ -23,7 +23,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use fs_err::os::unix::fs::OpenOptionsExt;
-use fs_err::{self as fs, File, OpenOptions};
+use fs_err::{File, OpenOptions};
+use lictor_base::durable::{AtomicFile, Durability};
 use nix::fcntl::{Flock, FlockArg};
 use uuid::Uuid;
 
@@ -297,14 +298,10 @@ pub(in crate::raft) fn write_file_atomic(
     name: &str,
     text: &str,
 ) -> io::Result<()> {
-    let temporary = data_dir.join(name).with_extension("new");
-    let mut options = OpenOptions::new();
-    options.write(true).create(true).truncate(true).mode(0o600);
-    let mut file = options.open(&temporary)?;
-    writeln!(file, "{text}")?;
-    file.sync_all()?;
-    fs::rename(&temporary, data_dir.join(name))?;
-    sync_dir(data_dir)
+    let path = data_dir.join(name);
+    let mut new = AtomicFile::create(&path, &path.with_extension("new"))?;
+    writeln!(new.file, "{text}")?;
+    new.commit(Durability::New)
 }
 
 pub(in crate::raft) fn sync_dir(path: &Path) -> io::Result<()> {

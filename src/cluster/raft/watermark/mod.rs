@@ -13,8 +13,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use fs_err::os::unix::fs::{FileExt, OpenOptionsExt};
-use fs_err::{self as fs, File, OpenOptions};
+use fs_err::os::unix::fs::FileExt;
+use fs_err::{File, OpenOptions};
+use lictor_base::durable::{AtomicFile, Durability};
 use serde::{Deserialize, Serialize};
 
 use crate::raft::types::{LogId, Vote};
@@ -71,19 +72,15 @@ impl WatermarkFile {
         path: &Path,
         marks: DurableMarks,
     ) -> Result<Self, WatermarkError> {
-        let temporary = path.with_extension("new");
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(true).mode(0o600);
-        let file = options.open(&temporary)?;
+        let new = AtomicFile::create(path, &path.with_extension("new"))?;
         // The file size never changes after this, so later syncs only need `sync_data`.
-        file.set_len(SLOT_BYTES * 2)?;
+        new.file.set_len(SLOT_BYTES * 2)?;
+        // Use the final path in error messages, rather than the temporary one.
+        let file = File::from_parts(new.file.file().try_clone()?, path);
         let mut watermark = Self { file, sequence: 0, marks };
         watermark.write(watermark.marks.clone())?;
-        watermark.file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        let Self { file, sequence, marks } = watermark;
-        // Use the final path in error messages, rather than the temporary one.
-        Ok(Self { file: File::from_parts(file.into_file(), path), sequence, marks })
+        new.commit(Durability::OldOrNew)?;
+        Ok(watermark)
     }
 
     /// Opens the watermark file, or returns `None` if it does not exist.

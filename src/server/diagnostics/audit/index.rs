@@ -1,12 +1,11 @@
 //! Remembers the periods for which a server's audit log lacks records, in the file `index.json`.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use fs_err::OpenOptions;
-use fs_err::os::unix::fs::OpenOptionsExt as _;
+use lictor_base::durable::{self, Durability};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::audit::{AuditGap, AuditTime};
 use lictor_base::model::time::Now;
@@ -39,12 +38,8 @@ impl AuditIndex {
     }
 
     pub(super) fn save(&self, dir: &Path) -> io::Result<()> {
-        let (path, mut options) = (dir.join(FILE_NAME), OpenOptions::new());
-        let temporary = path.with_extension("tmp");
-        let mut file =
-            options.write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-        file.write_all(&serde_json::to_vec(self)?)?;
-        fs_err::rename(temporary, path)
+        let json = serde_json::to_vec(self)?;
+        durable::write_with_durability(&dir.join(FILE_NAME), &json, Durability::ProcessCrash)
     }
 
     /// Merges gaps with the same cause if they adjoin, or if there are too many.

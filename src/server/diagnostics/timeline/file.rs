@@ -7,8 +7,8 @@ use std::io::{self, BufRead as _, BufReader, BufWriter, Read as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
-use fs_err::os::unix::fs::OpenOptionsExt as _;
 use fs_err::{File, OpenOptions};
+use lictor_base::durable::{AtomicFile, Durability};
 use lictor_base::model::report::history::HistoryEntry;
 use lictor_base::model::report::timeline::ServiceEvent;
 use lictor_base::model::time::Now;
@@ -69,24 +69,18 @@ pub(super) fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
 
 /// Replaces the file, and returns its new size.
 pub(super) fn rewrite(path: &Path, records: &[HistoryRecord]) -> io::Result<usize> {
-    let temporary = path.with_extension("tmp");
-    let write = || {
-        let file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&temporary)?;
-        let (mut file, mut line, mut size) = (BufWriter::new(file), Vec::new(), 0);
-        for record in records {
-            size += record.encode(&mut line);
-            file.write_all(&line)?;
-            line.clear();
-        }
-        file.flush()?;
-        fs_err::rename(&temporary, path).map(|()| size)
-    };
-    write().inspect_err(|_| drop(fs_err::remove_file(&temporary)))
+    let new = AtomicFile::create(path, &path.with_extension("tmp"))?;
+    let mut writer = BufWriter::new(&new.file);
+    let mut line = Vec::new();
+    let mut size = 0;
+    for record in records {
+        size += record.encode(&mut line);
+        writer.write_all(&line)?;
+        line.clear();
+    }
+    writer.into_inner().map_err(io::IntoInnerError::into_error)?;
+    new.commit(Durability::ProcessCrash)?;
+    Ok(size)
 }
 
 pub(super) const FILE_NAME: &str = "history.log";
