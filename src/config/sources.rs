@@ -212,16 +212,11 @@ impl MergedSources {
     }
 
     fn add_bytes(&mut self, source: &Arc<str>, bytes: &[u8], format: ConfigFormat) {
-        let (text, encoding_error) = match text::decode(bytes) {
-            Ok(text) => (text, None),
+        let text = match text::decode(bytes) {
+            Ok(text) => text,
             Err(error) => {
-                let (location, kind) = (error.location(source), error.kind);
-                let error = ConfigError::at(&location, kind.to_string()).with_hint(kind.hint());
-                // Consul accepts invalid UTF-8 in JSON, but not in HCL.
-                if (kind, format) != (text::TextErrorKind::NotUtf8, ConfigFormat::Json) {
-                    return self.errors.push(error);
-                }
-                (text::decode_lossy(bytes), Some(error))
+                let at = ConfigError::at(&error.location(source), error.kind.to_string());
+                return self.errors.push(at.with_hint(error.kind.hint()));
             }
         };
         // Check the size again after decoding: a two-byte UTF-16 character may take three bytes in
@@ -238,17 +233,9 @@ impl MergedSources {
             ConfigFormat::Hcl => hcl::parse_hcl(source, &text),
         };
         let parsed = parsed.map(|document| self.merge_duplicates_and_warn(document, format));
-        match (parsed, encoding_error) {
-            (Ok(document), None) => self.add_document(document),
-            (Ok(document), Some(ConfigError { location: Some(location), message: text, .. })) => {
-                self.warnings.push(format!(
-                    "{location}: {text}: invalid bytes are replaced with `\u{fffd}`; save the file as UTF-8"
-                ));
-                self.add_document(document);
-            }
-            // If both decoding and parsing failed, report the encoding error, since it is the
-            // likely cause: in another encoding, a character may contain a quote or backslash byte.
-            (_, Some(error)) | (Err(error), None) => self.errors.push(error),
+        match parsed {
+            Ok(document) => self.add_document(document),
+            Err(error) => self.errors.push(error),
         }
     }
 

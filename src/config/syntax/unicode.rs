@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 use lictor_base::util::text::decode_lossy;
 
-/// Decodes `body` as UTF-8, replacing each invalid byte and each escaped lone surrogate with
+/// Decodes `body` as UTF-8, replacing each invalid sequence and each escaped lone surrogate with
 /// U+FFFD.
 #[must_use]
 pub fn replace_invalid_unicode(body: &[u8]) -> Cow<'_, str> {

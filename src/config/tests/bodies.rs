@@ -48,16 +48,13 @@ fn deep_and_large_bodies_are_rejected() {
 
 #[test]
 fn invalid_unicode_becomes_replacement_characters() {
-    // The expected names match Consul 1.8.7.
+    // The expected names match Consul 1.8.7, except that a truncated sequence becomes one character.
     let check = |name: &[u8], expected: &str| {
         let body = [&b"{\"Name\":\""[..], name, b"\"}"].concat();
         assert_eq!(service_from_json(&body).unwrap().name.as_str(), expected);
     };
     check(b"caf\xe9", "caf\u{fffd}");
-    check(
-        b"\xf0\x9f \xed\xa0\x80 \xc0\x80",
-        "\u{fffd}\u{fffd} \u{fffd}\u{fffd}\u{fffd} \u{fffd}\u{fffd}",
-    );
+    check(b"\xf0\x9f \xed\xa0\x80 \xc0\x80", "\u{fffd} \u{fffd}\u{fffd}\u{fffd} \u{fffd}\u{fffd}");
     check(br"\ud800x \uDC00", "\u{fffd}x \u{fffd}");
     check(br"\ud83d\ud83d\ude00", "\u{fffd}\u{1f600}");
     check(br"\\ud800", r"\ud800");

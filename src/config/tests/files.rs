@@ -109,7 +109,7 @@ fn errors_of_all_files_are_reported_together() {
         c_latin1.hcl:2:15: not UTF-8
           hint: save it as UTF-8
         d_binary.json:2:5: a binary file: it contains a zero byte
-          hint: if this is a text file, part of it is UTF-16: save the whole file as UTF-8
+          hint: if this is a text file, it contains UTF-32, or UTF-16 without a byte order mark: save the whole file as UTF-8
         g_loop.json: cannot be read: too many levels of symbolic links
         h_dangling.json: no such file or directory
         i_huge.json: larger than 16 MiB
@@ -153,7 +153,7 @@ fn encoding_error_column_counts_characters() {
         a.hcl:2:3: not UTF-8
           hint: save it as UTF-8
         b.hcl:1:5: a binary file: it contains a zero byte
-          hint: if this is a text file, part of it is UTF-16: save the whole file as UTF-8
+          hint: if this is a text file, it contains UTF-32, or UTF-16 without a byte order mark: save the whole file as UTF-8
     "#]]
     .assert_eq(&render_load_result(&sources, dir.path()));
 }

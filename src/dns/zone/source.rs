@@ -129,10 +129,6 @@ impl SourceMap {
         let readable = if exceeds_limits { &[] } else { bytes };
         let mut escapes = Vec::new();
         let (decoded, decode_error): (Arc<str>, _) = match text::decode(readable) {
-            // Some old editors end lines with a bare CR.
-            Ok(content) if content.contains('\r') && !content.contains('\n') => {
-                (Arc::from(content.replace('\r', "\n")), None)
-            }
             Ok(content) => (Arc::from(content), None),
             Err(TextDecodeError { kind: TextErrorKind::NotUtf8, .. })
                 if fits_size_limit_when_escaped(readable) =>
@@ -167,7 +163,7 @@ impl SourceMap {
             Some(TextErrorKind::NulByte) => diagnostic(
                 decoded.len(),
                 TextErrorKind::NulByte.to_string(),
-                "write `\\000` for a zero byte",
+                "save the file as UTF-8, and write `\\000` for a zero byte",
             ),
             Some(TextErrorKind::NotUtf8) => diagnostic(
                 decoded.len(),
@@ -241,7 +237,7 @@ fn escape_invalid_utf8(bytes: &[u8], escapes: &mut Vec<usize>) -> String {
     let bytes = bytes.strip_prefix(text::UTF8_BOM).unwrap_or(bytes);
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
+        text.push_str(&text::replace_lone_carriage_returns(chunk.valid().into()));
         for byte in chunk.invalid() {
             escapes.push(text.len());
             // Writing to a String cannot fail.

@@ -36,10 +36,9 @@ pub(crate) fn config(bytes: &[u8]) {
 
 /// Returns the number of columns in each line.
 pub(crate) fn line_lengths(bytes: &[u8]) -> Vec<usize> {
-    let end = if bytes.contains(&b'\n') { '\n' } else { '\r' };
-    let text = String::from_utf8_lossy(bytes);
+    let text = String::from_utf8_lossy(bytes).replace("\r\n", " \n");
     // Each invalid UTF-8 byte counts as a column, and one replacement character covers up to three
     // such bytes.
     let width = |letter| if letter == char::REPLACEMENT_CHARACTER { 3 } else { 1 };
-    text.split(end).map(|line| line.chars().map(width).sum()).collect()
+    text.split(['\n', '\r']).map(|line| line.chars().map(width).sum()).collect()
 }

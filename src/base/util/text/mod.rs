@@ -1,7 +1,9 @@
-//! Decodes files and request bodies as UTF-8 or UTF-16, and strips the byte order mark.
+//! Decodes files and request bodies as UTF-8, or as UTF-16 if they have its byte order mark.
 
 use std::borrow::Cow;
 use std::sync::Arc;
+
+use encoding_rs::UTF_8;
 
 use crate::util::config_error::SourceLocation;
 
@@ -9,8 +11,7 @@ use crate::util::config_error::SourceLocation;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}")]
 pub struct TextDecodeError {
-    /// The part of the input that precedes the error, decoded lossily. It determines the error's
-    /// line and column.
+    /// The text that precedes the error. It determines the error's line and column.
     pub before: String,
     pub kind: TextErrorKind,
 }
@@ -40,8 +41,6 @@ pub enum TextErrorKind {
     /// The input has an unpaired surrogate or an odd number of bytes.
     #[error("invalid or truncated UTF-16")]
     InvalidUtf16,
-    #[error("UTF-32, which is not supported")]
-    Utf32,
 }
 
 impl TextErrorKind {
@@ -49,129 +48,54 @@ impl TextErrorKind {
     #[must_use]
     pub fn hint(self) -> &'static str {
         match self {
-            // A common cause of NUL bytes is PowerShell's `>>`, which appends UTF-16 to a UTF-8
-            // file.
+            // PowerShell's `>>` appends UTF-16 to a UTF-8 file.
             Self::NulByte => {
-                "if this is a text file, part of it is UTF-16: save the whole file as UTF-8"
+                "if this is a text file, it contains UTF-32, or UTF-16 without a byte order mark: \
+                 save the whole file as UTF-8"
             }
-            Self::NotUtf8 | Self::InvalidUtf16 | Self::Utf32 => "save it as UTF-8",
+            Self::NotUtf8 | Self::InvalidUtf16 => "save it as UTF-8",
         }
     }
 }
 
-/// Decodes bytes as text. UTF-16 is detected by its byte order mark, or by the zero bytes in its
-/// first two characters.
+/// Decodes a file. Its lines end in LF or CRLF afterwards.
 ///
 /// # Errors
-/// Returns an error for binary data and unsupported encodings.
+/// Returns an error for binary data and for other encodings.
 pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
-    let text = match TextEncoding::detect(bytes) {
-        TextEncoding::Utf8 => decode_utf8(bytes)?,
-        TextEncoding::Utf16(unit) => Cow::Owned(decode_utf16(bytes, unit)?),
-        TextEncoding::Utf32 => {
-            return Err(TextDecodeError { before: String::new(), kind: TextErrorKind::Utf32 });
-        }
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
+    let text = replace_lone_carriage_returns(strip_bom(text));
+    // A zero byte comes first, because it also explains any invalid sequence.
+    let (marker, kind) = if text.contains('\0') {
+        ('\0', TextErrorKind::NulByte)
+    } else if !has_errors {
+        return Ok(text);
+    } else if encoding == UTF_8 {
+        (char::REPLACEMENT_CHARACTER, TextErrorKind::NotUtf8)
+    } else {
+        (char::REPLACEMENT_CHARACTER, TextErrorKind::InvalidUtf16)
     };
-    let text = normalize_line_endings(strip_bom(text));
-    match text.split_once('\0') {
-        Some((before, _)) => {
-            Err(TextDecodeError { before: before.to_owned(), kind: TextErrorKind::NulByte })
-        }
-        None => Ok(text),
-    }
+    Err(TextDecodeError { before: text.split(marker).next().unwrap_or_default().to_owned(), kind })
 }
 
-/// Decodes bytes as text. If that fails, replaces each invalid UTF-8 byte with U+FFFD, as Go does.
+/// Decodes bytes, and replaces each invalid sequence with U+FFFD.
 #[must_use]
 pub fn decode_lossy(bytes: &[u8]) -> Cow<'_, str> {
-    decode(bytes).unwrap_or_else(|_| {
-        let mut text = String::with_capacity(bytes.len());
-        for chunk in bytes.utf8_chunks() {
-            text.push_str(chunk.valid());
-            text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
-        }
-        strip_bom(Cow::Owned(text))
-    })
+    strip_bom(UTF_8.decode(bytes).0)
 }
 
-#[derive(Clone, Copy)]
-enum TextEncoding {
-    Utf8,
-    /// UTF-16, with the function that converts two bytes to a code unit in the detected byte order.
-    Utf16(fn([u8; 2]) -> u16),
-    Utf32,
-}
-
-impl TextEncoding {
-    fn detect(bytes: &[u8]) -> Self {
-        // Without a byte order mark, detect UTF-16 from the zero bytes that ASCII characters have
-        // in that encoding: `a\0b\0` is little-endian and `\0a\0b` is big-endian (RFC 4627 §3).
-        match bytes {
-            [0xff, 0xfe, 0, 0, ..]
-            | [0, 0, 0xfe, 0xff, ..]
-            | [1..=127, 0, 0, 0, ..]
-            | [0, 0, 0, 1..=127, ..] => Self::Utf32,
-            [0xff, 0xfe, ..] | [1..=127, 0, 1..=127, 0, ..] => Self::Utf16(u16::from_le_bytes),
-            [0xfe, 0xff, ..] | [0, 1..=127, 0, 1..=127, ..] => Self::Utf16(u16::from_be_bytes),
-            _ => Self::Utf8,
-        }
-    }
-}
-
-fn decode_utf8(bytes: &[u8]) -> Result<Cow<'_, str>, TextDecodeError> {
-    let error = match std::str::from_utf8(bytes) {
-        Ok(text) => return Ok(Cow::Borrowed(text)),
-        Err(error) => error,
-    };
-    // Neither UTF-8 text nor legacy encodings such as Latin-1 contain zero bytes, so a zero byte
-    // anywhere means that the input is binary.
-    let (at, kind) = match bytes.iter().position(|byte| *byte == 0) {
-        Some(at) => (at, TextErrorKind::NulByte),
-        None => (error.valid_up_to(), TextErrorKind::NotUtf8),
-    };
-    let mut before =
-        strip_bom(String::from_utf8_lossy(bytes.get(..at).unwrap_or_default())).into_owned();
-    if !bytes.contains(&b'\n') {
-        // Without any `\n`, treat `\r` as the line ending, so that the error has the right line
-        // number.
-        before = before.replace('\r', "\n");
-    }
-    Err(TextDecodeError { before, kind })
-}
-
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextDecodeError> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(bytes.len());
-    for character in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        let Ok(character) = character else { return Err(invalid_utf16_error(text)) };
-        text.push(character);
-    }
-    if rest.is_empty() { Ok(text) } else { Err(invalid_utf16_error(text)) }
-}
-
-fn invalid_utf16_error(before: String) -> TextDecodeError {
-    let before = strip_bom(Cow::Owned(before)).into_owned();
-    TextDecodeError { before, kind: TextErrorKind::InvalidUtf16 }
-}
-
-/// Strips all leading byte order marks. Some programs prepend one even if the text already has one.
+/// Strips the further byte order marks of programs that prepend one even if the text has one.
 fn strip_bom(text: Cow<'_, str>) -> Cow<'_, str> {
-    match text {
-        Cow::Borrowed(text) => Cow::Borrowed(text.trim_start_matches(BOM)),
-        Cow::Owned(text) if text.starts_with(BOM) => {
-            Cow::Owned(text.trim_start_matches(BOM).to_owned())
-        }
-        Cow::Owned(text) => Cow::Owned(text),
-    }
+    if text.starts_with(BOM) { text.trim_start_matches(BOM).to_owned().into() } else { text }
 }
 
-/// Converts `\r` to `\n` if the text has only classic Mac line endings. Parsers would otherwise see
-/// a single line.
-fn normalize_line_endings(text: Cow<'_, str>) -> Cow<'_, str> {
-    if text.contains('\r') && !text.contains('\n') {
-        return Cow::Owned(text.replace('\r', "\n"));
+/// Converts each CR without an LF to an LF. A comment would otherwise extend over the next lines.
+#[must_use]
+pub fn replace_lone_carriage_returns(text: Cow<'_, str>) -> Cow<'_, str> {
+    if text.split('\r').skip(1).all(|rest| rest.starts_with('\n')) {
+        return text;
     }
-    text
+    text.replace("\r\n", "\n").replace('\r', "\n").into()
 }
 
 /// The byte order mark.

@@ -25,16 +25,17 @@ fn bom_is_stripped() {
 }
 
 #[test]
-fn cr_only_line_endings_are_normalized() {
+fn a_lone_cr_ends_a_line() {
     check("# a\rb\r", "# a\nb\n");
-    check("# a\r\nb\rc", "# a\r\nb\rc");
+    check("# a\r\n# b\rc", "# a\n# b\nc");
+    check("# a\r\nb\r\n", "# a\r\nb\r\n");
 }
 
 #[test]
-fn utf16_is_decoded_with_or_without_bom() {
+fn utf16_needs_a_bom() {
     for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
         check(utf16("\u{feff}{\"a\": \"ü𝄞\"}\r\n", bytes), "{\"a\": \"ü𝄞\"}\r\n");
-        check(utf16("# ü𝄞", bytes), "# ü𝄞");
+        assert_eq!(decode(&utf16("# ü𝄞", bytes)).unwrap_err().kind, TextErrorKind::NulByte);
         check(utf16("\u{feff}ü", bytes), "ü");
     }
 }
@@ -59,13 +60,13 @@ fn decode_error_includes_preceding_text() {
     for text in
         [b"\xff\xfe\0\0{\0\0\0", b"\0\0\xfe\xff\0\0\0{", b"{\0\0\0}\0\0\0", b"\0\0\0{\0\0\0}"]
     {
-        check(text, r#""", then UTF-32, which is not supported"#);
+        assert_eq!(decode(text).unwrap_err().kind, TextErrorKind::NulByte);
     }
 }
 
 #[test]
-fn lossy_decoding_replaces_each_invalid_byte() {
+fn lossy_decoding_replaces_each_invalid_sequence() {
     assert_eq!(decode_lossy(b"\xef\xbb\xbfm\xfc\xfcn\0"), "m\u{fffd}\u{fffd}n\0");
-    assert_eq!(decode_lossy(b"\xe7\x8b"), "\u{fffd}\u{fffd}");
+    assert_eq!(decode_lossy(b"\xe7\x8b"), "\u{fffd}");
     assert_eq!(decode_lossy(&utf16("\u{feff}ü", u16::to_le_bytes)), "ü");
 }
