@@ -1,8 +1,9 @@
 //! lictor: a DNS-first service-discovery server.
 //!
 //! This is the map of the code. `manual/architecture.md` follows a query, a write and a check
-//! result through it and gives the reasons for the design. `manual/development.md` has the steps
-//! for adding a table, a configuration key, a check type or a route.
+//! result through it, gives the reasons for the design, and lists the files of each topic.
+//! `manual/development.md` has the steps for adding a table, a configuration key, a check type or a
+//! route.
 //!
 //! # Reads and writes
 //! ```text
@@ -22,49 +23,6 @@
 //! Only [`lictor_state::catalog::apply`] changes the catalog, only
 //! [`lictor_state::publish::ViewReader`] exposes it to readers, and only
 //! [`lictor_dns::responder`] builds DNS responses.
-//!
-//! # Where to read
-//! Paths are relative to `src`. For a directory, start at its `mod.rs`.
-//!
-//! | topic | code |
-//! |---|---|
-//! | startup and shutdown | `server/start/mod.rs`, `server/running` |
-//! | answering a service query | `dns/responder/resolve` looks up the name; `dns/responder/answer/instances` selects instances by the rules in `state/catalog/selection.rs` |
-//! | zone transfers and dynamic updates | `dns/responder/primary` parses and encodes messages; `server/dns/primary.rs` does the I/O; `state/catalog/apply/zones.rs` applies updates; `server/dns/secondaries.rs` sends NOTIFY |
-//! | DNSSEC signing | `config/dns/signing.rs` loads the keys; `dns/signer` signs; `server/dns/zone_files.rs` renews the signatures |
-//! | DNS over TLS, HTTPS and QUIC | `server/dns/stream`, `server/http/https.rs` |
-//! | writing a key | `api/endpoint/kv.rs` handles the request; `state/catalog/apply/kv.rs` changes the catalog |
-//! | authorizing a write | `state/catalog/authorize` has the rules; `cluster/raft/node/gate.rs` applies them on the leader; `agent/task/authorize.rs` checks changes to an agent's own definitions |
-//! | deleted tokens | `state/catalog/revocation` records them and edits a restore; `server/leader/initial_token.rs` creates the initial token once |
-//! | the ACL settings in effect | `server/tokens/settings.rs` selects them; `server/tokens/follower.rs` follows the servers; `server/tokens/deny_record.rs` guards a server's start |
-//! | blocking queries | `api/read/blocking.rs`, `state/publish/wait` |
-//! | running health checks | `agent/schedule`, `agent/probe` |
-//! | sending check results to the catalog | `agent/sync` computes the difference; `agent/sync/propose.rs` proposes it |
-//! | forwarding a write to the leader | `cluster/raft/node/propose.rs`, `cluster/raft/node/leader_request.rs`; `state/cluster/attempt.rs` decides on retries |
-//! | detecting a dead agent | `cluster/gossip/membership/failure.rs` accuses it, and `cluster/leader/liveness` confirms the failure; `cluster/leader/reconcile` removes it from DNS and `cluster/leader/servers` from Raft; `cluster/raft/node/failover.rs` starts an election if it was the leader |
-//! | a client agent's catalog cache | `dns/responder/remote.rs`, `cluster/remote/cache.rs`, `cluster/remote/subscription.rs`; for outages, `cluster/remote/prefetch` |
-//! | DNS during and after an outage | `server/dns/overlay.rs` builds the overlay; `state/catalog/apply/overlay.rs` has its rules; `cluster/remote/outage.rs` times the grace period |
-//! | finding servers in a cloud | `config/network/join_provider.rs` parses the entry; `server/cluster/discovery` queries the provider |
-//! | rejoining after a partition | `cluster/gossip/membership/reconnect.rs`, `cluster/gossip/membership/exchange.rs` |
-//! | bootstrap and cluster identity | `cluster/leader/servers/identity.rs` has the rule; `server/cluster/bootstrap.rs` applies it; `cluster/remote/cluster_switch.rs` moves a client agent to a new cluster |
-//! | enrolment and the cluster CA | `server/enrolment` requests, issues and renews certificates, and fetches missed gossip keys; `base/tls/authority.rs` signs them; `state/catalog/apply/pki` stores join tokens and machines; `config/security/identity.rs` derives the settings |
-//! | recovery from a backup | `cli/cluster/snapshot/backup.rs` saves it; `server/recovery.rs` creates the data directory; `cluster/raft/node/succession.rs` supersedes old servers that return |
-//! | `failback = false` | `state/catalog/apply/failover` decides; `server/leader/deadlines.rs` proposes its deadlines; `cluster/leader/liveness/takeover.rs` confirms that a standby is alive; `agent/sync/startup.rs` recognizes a primary that is still starting |
-//! | clusters with mixed versions | `state/catalog/level.rs` and `state/catalog/fields.rs` assign the levels; `cluster/raft/node/levels.rs` enforces them; `agent/sync/fields.rs` omits newer fields |
-//! | `lictor status` | `base/problems.rs` holds an agent's problems; `server/diagnostics/problems.rs` brings them to the servers; `cluster/raft/node/progress.rs` and `agent/sync/lag.rs` find symptoms; `api/summary.rs` collects them; `base/model/report/severity.rs` ranks them |
-//! | the history and recent changes | `state/catalog/timeline` derives them; `server/diagnostics/timeline` stores them; `base/model/report/timeline` merges the servers' records |
-//! | the audit log | `state/audit` creates the records of commands, and `api/request/audit.rs` those of other requests; `server/diagnostics/audit` stores them |
-//! | why a check is not passing | `base/model/cause.rs` |
-//! | remote execution | `base/model/cluster/remote_job`, `cli/coordination/exec`, `agent/remote_job` |
-//! | importing from Consul | `state/catalog/archive/records` reads snapshots, `server/start/takeover.rs` a data dir, and `cli/cluster/migration` a running cluster |
-//! | session expiry | `cluster/leader/sessions`, `server/leader/duties.rs` |
-//! | the leader's tasks | `cluster/raft/node/leadership.rs` publishes the term; `server/leader` runs them |
-//! | external services | `api/endpoint/external.rs` registers them; `agent/external.rs` schedules their checks; `server/external.rs` confirms failures; `api/caveats.rs` finds those that nothing checks |
-//! | containers | `agent/containers` |
-//! | cluster maintenance | `api/endpoint/maintenance.rs`, `state/catalog/apply/maintenance` |
-//! | consumers of a service | `base/model/report/consumers`, `server/diagnostics/consumers.rs` |
-//! | large reads, HTTP/2 | `api/read/pool`, `api/read/scan.rs`; `server/http/http2` |
-//! | Kubernetes Services | `server/kubernetes` |
 //!
 //! # Crates and modules
 //! Each crate is a directory of `src`, except this one, whose files are in `src` itself. A crate

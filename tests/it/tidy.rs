@@ -289,14 +289,20 @@ fn every_module_is_on_the_map() {
             violations.push(format!("{path}: its module has no rule in tests/it/tidy.rs"));
         }
     }
-    violations.extend(missing_paths(&map));
     assert_none(&violations);
 }
 
 #[test]
+fn every_path_in_the_index_of_topics_exists() {
+    let page = include_str!("../../src/manual/architecture.md");
+    let (_, index) = page.split_once("\n## Where to read\n").expect("the page has the index");
+    assert_none(&missing_paths(index));
+}
+
+#[test]
 fn missing_path_is_reported() {
-    let map = "//! | a `word` | `dns/responder/resolve`, `dns/gone.rs` |\n//! `no/table`\n";
-    assert_eq!(missing_paths(map), ["src/lib.rs: `dns/gone.rs` does not exist"]);
+    let index = "- **A `word`:** `dns/responder/resolve`,\n  `dns/gone.rs`.\n";
+    assert_eq!(missing_paths(index), ["architecture.md: `dns/gone.rs` does not exist"]);
 }
 
 #[test]
@@ -493,12 +499,11 @@ fn is_comment(line: &str) -> bool {
     line.trim_start().starts_with("//")
 }
 
-/// Returns a message for each path in the tables of `src/lib.rs` that does not exist under `src`.
-fn missing_paths(map: &str) -> Vec<String> {
-    let rows = map.lines().filter(|line| line.starts_with("//! |"));
-    let paths = rows.flat_map(quoted).filter(|text| text.contains('/'));
+/// Returns a message for each path in the index of topics that does not exist under `src`.
+fn missing_paths(index: &str) -> Vec<String> {
+    let paths = index.lines().flat_map(quoted).filter(|text| text.contains('/'));
     let missing = paths.filter(|path| !root().join("src").join(path).exists());
-    missing.map(|path| format!("src/lib.rs: `{path}` does not exist")).collect()
+    missing.map(|path| format!("architecture.md: `{path}` does not exist")).collect()
 }
 
 /// Returns a message for each type in the glossary of `src/lib.rs` that is not defined exactly once
