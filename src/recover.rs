@@ -141,7 +141,8 @@ fn choose_server_to_keep<'a>(
     };
     let foreign = servers.iter().find(|server| server.cluster_id() != survivor.cluster_id());
     foreign.map_or(Ok(survivor), |foreign| {
-        let (one, other) = (survivor.data_dir().display(), foreign.data_dir().display());
+        let one = survivor.data_dir().display();
+        let other = foreign.data_dir().display();
         Err(CliError::Message(format!("`{one}` and `{other}` belong to different clusters")))
     })
 }
@@ -154,7 +155,8 @@ fn render_servers(servers: &[StoppedServer]) -> String {
         };
         let last = server.last_position();
         let number = |number: Option<u64>| number.map_or("-".to_owned(), |it| it.to_string());
-        let (term, index) = (number(last.map(|it| it.term)), number(last.map(|it| it.index)));
+        let term = number(last.map(|it| it.term));
+        let index = number(last.map(|it| it.index));
         let data_dir = server.data_dir().display().to_string();
         row(&[&data_dir, &node, &address, &term, &index])
     });
@@ -181,7 +183,8 @@ fn describe_lost_log_entries(
     let is_read =
         |id| servers.iter().any(|server| server.local_peer().is_some_and(|member| member.id == id));
     for absent in survivor.servers().iter().filter(|server| !is_read(server.id)) {
-        let (node, address) = (&absent.node, absent.address);
+        let node = &absent.node;
+        let address = absent.address;
         lines.push(format!(
             "Entries that only {node} ({address}) has will be lost: its data dir was not given."
         ));

@@ -44,7 +44,8 @@ mod tests {
     /// Feeds the damper one result every five minutes. In `expected`, `.` is passing, `x` is
     /// critical, and `h` is passing but held critical.
     fn check(expected: &str) {
-        let (mut damper, hold) = (FlapDamper::default(), Duration::from_secs(600));
+        let mut damper = FlapDamper::default();
+        let hold = Duration::from_secs(600);
         let found = expected.chars().zip(0..).map(|(letter, step)| {
             let (status, letter) = if letter == 'x' {
                 (HealthStatus::Critical, 'x')

@@ -157,7 +157,8 @@ impl MonitoredCheck {
             None => check.status,
         };
         let mut definition = check.definition.clone()?;
-        let (node, cas) = (check.node.clone(), Some(check.modify_revision));
+        let node = check.node.clone();
+        let cas = Some(check.modify_revision);
         let subject = TxnSubject::Check(node.clone(), check.id.clone());
         let service_id = check.service.as_ref().map(|it| it.id.clone());
         if is_failure

@@ -116,7 +116,9 @@ pub(crate) fn format_local(local: &LocalView) -> String {
         lines.push(format!("service {id}:{port} {:?}", service.origin));
     }
     for (id, check) in &local.checks {
-        let (origin, status, output) = (check.origin, check.status, &check.output);
+        let origin = check.origin;
+        let status = check.status;
+        let output = &check.output;
         lines.push(format!("check {id} {origin:?} {status} {output:?}"));
     }
     lines.join("\n")

@@ -144,7 +144,8 @@ impl Agent {
             clock,
             tasks.clone(),
         )?;
-        let (history, problems) = (task.history.clone(), options.problems.clone());
+        let history = task.history.clone();
+        let problems = options.problems.clone();
         let late_checks = Arc::clone(&task.late_checks.published);
         let field_mask = FieldMask::new(Arc::clone(&proposer), reader.clone(), clock);
         let syncer = CatalogSyncer {
@@ -411,8 +412,8 @@ impl Agent {
             action,
             AgentAction::ServiceMaintenance(_, None) | AgentAction::NodeMaintenance(None)
         );
-        let (started, catalog) =
-            (Instant::now(), ends_maintenance.then(|| self.reader.load_full()));
+        let started = Instant::now();
+        let catalog = ends_maintenance.then(|| self.reader.load_full());
         let (done, reply) = oneshot::channel();
         self.requests
             .send(ActionRequest {

@@ -108,7 +108,8 @@ impl Lifecycle {
         // Such a failover must still take as long as `failures_before_critical` regular runs.
         let extra = interval.saturating_mul(if guards_primary { retries } else { 0 });
         let short = interval.min(FIRST_RUN_MAX).saturating_add(extra);
-        let (long, none) = (FIRST_RUN_MAX.max(short), Duration::ZERO);
+        let long = FIRST_RUN_MAX.max(short);
+        let none = Duration::ZERO;
         let is_trusted =
             *status != Critical && definition.initial_status.is_some_and(|it| it != Critical);
         // A container's labels cannot change, so its new check always belongs to a new process.
@@ -135,7 +136,8 @@ impl Lifecycle {
             Moved | MovedWhileHealthy => (Phase::Moved, long),
             New | Added => (Phase::Starting, long),
         };
-        let (trust_end, grace_end) = (now.after(short.min(grace)), now.after(grace));
+        let trust_end = now.after(short.min(grace));
+        let grace_end = now.after(grace);
         Self { phase, started: Some(now), trust_end, grace_end, has_run: false, ..*life }
     }
 

@@ -151,7 +151,8 @@ fn has_failed_rerun(instance: &Instance) -> bool {
 
 /// Returns the host names of a service that `resolve_host_names` fails to resolve.
 pub(crate) async fn find_unresolvable_hosts(api: &Api, service: &ServiceName) -> Vec<Address> {
-    let (backend, view) = (&api.services.backend, api.services.reader.load_full());
+    let backend = &api.services.backend;
+    let view = api.services.reader.load_full();
     let entry =
         view.service(service.folded()).filter(|_| backend.dns_settings().resolve_host_names);
     let mut lookups = Vec::new();

@@ -154,7 +154,8 @@ impl Proposer for FakeProposer {
     }
 
     fn leader_contact(&self) -> LeaderContact {
-        let (has_leader, last_contact) = (self.cluster.leader.is_some(), self.cluster.last_contact);
+        let has_leader = self.cluster.leader.is_some();
+        let last_contact = self.cluster.last_contact;
         let isolated_for = self.isolated_at.borrow().map(|at| at.elapsed());
         LeaderContact {
             has_leader: has_leader && isolated_for.is_none(),
@@ -430,7 +431,8 @@ fn alive_member(name: &str) -> Member {
 fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
     let (publisher, reader) = view_channel();
     let state = Mutex::new((Catalog::default(), publisher));
-    let (cluster, principals) = (ClusterStatus::default(), Arc::default());
+    let cluster = ClusterStatus::default();
+    let principals = Arc::default();
     let isolated_at = watch::channel(None).1;
     let proposer = Arc::new(FakeProposer {
         state,
@@ -479,7 +481,8 @@ impl TestApi {
 
     pub async fn request(&self, line: &str) -> Response<Body> {
         let mut parts = line.splitn(3, ' ');
-        let (method, uri) = (parts.next().unwrap(), parts.next().unwrap());
+        let method = parts.next().unwrap();
+        let uri = parts.next().unwrap();
         let body = parts.next().unwrap_or_default().to_owned();
         let request = Request::builder().method(method).uri(uri).body(Body::from(body)).unwrap();
         self.send(request).await

@@ -212,7 +212,8 @@ fn forward_or_call_handler(
     if let Some(read) = CachedRead::parse(api, route.path, head, caller.client) {
         return Box::pin(read.serve());
     }
-    let (is_blocking, rate) = (is_blocking_query_with_acls(api, head), route.methods.rate);
+    let is_blocking = is_blocking_query_with_acls(api, head);
+    let rate = route.methods.rate;
     if let Some((relay, agent)) = select_relay(api, route, head, &caller) {
         if is_blocking && caller.agent.is_none() && !has_token(head) {
             return relay_query_with_default_token(api, relay, agent, caller.client, head, rate);
@@ -256,7 +257,9 @@ fn call_handler(
     if is_blocking || api.services.tokens.needs_server_lookup() {
         // Only this branch needs the request head after the function returns, so clone it here
         // rather than for every request.
-        let (api, head, handler) = (api.clone(), head.clone(), Arc::clone(handler));
+        let api = api.clone();
+        let head = head.clone();
+        let handler = Arc::clone(handler);
         return Box::pin(async move {
             if is_blocking {
                 return serve_blocking_query(&api, route, &head, &handler, &caller).await;
@@ -270,7 +273,9 @@ fn call_handler(
     match ApiCall::new(api, route, head, caller.clone()) {
         Ok(call) => handler(api.clone(), call, body),
         Err(ApiError::Token(TokenError::Unknown)) => {
-            let (api, head, handler) = (api.clone(), head.clone(), Arc::clone(handler));
+            let api = api.clone();
+            let head = head.clone();
+            let handler = Arc::clone(handler);
             Box::pin(async move {
                 match await_replication_and_parse_call(&api, route, &head, caller).await {
                     Ok(call) => handler(api.clone(), call, body).await,
@@ -395,7 +400,8 @@ fn relay_query_with_default_token(
     head: &Parts,
     rate: RateClass,
 ) -> ResponseFuture {
-    let (api, head) = (api.clone(), copy_forwarded_head(head));
+    let api = api.clone();
+    let head = copy_forwarded_head(head);
     Box::pin(async move {
         loop {
             let replaced = watch_default_token(&api);

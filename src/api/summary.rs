@@ -73,7 +73,8 @@ impl ClusterSummary {
         summary.add_reports(&reports, acl);
         summary.name_outdated_services(&reports, acl);
         summary.add_findings_of_leader(cluster, view, backend.now(), acl);
-        let (mut changes, now) = (Vec::from(backend.own_change_history().entries), backend.now());
+        let mut changes = Vec::from(backend.own_change_history().entries);
+        let now = backend.now();
         changes.retain(|it| now.since(it.time) <= DEPARTURE_PERIOD && acl.can_read_node(&it.node));
         summary.overview.notices.extend(describe_departed_machines(&changes, view));
         changes.retain(|it| now.since(it.time) <= FLAP_PERIOD);
@@ -248,7 +249,8 @@ pub(crate) fn find_lost_instances(reports: &[AgentReport], acl: &Authorizer) -> 
                     }
                     _ => problem.to_string(),
                 };
-                let (node, since) = (node.clone(), problem.since);
+                let node = node.clone();
+                let since = problem.since;
                 lost.insert(node, LostInstance { id, service, cause, vanished_from, since });
             }
         }
@@ -258,7 +260,8 @@ pub(crate) fn find_lost_instances(reports: &[AgentReport], acl: &Authorizer) -> 
 
 /// Unlike planned maintenance, a primary that is held back needs an operator's attention.
 fn describe_failover(record: &Maintenance, acl: &Authorizer) -> Option<Problem> {
-    let (node, service) = (record.target.node()?, record.service()?);
+    let node = record.target.node()?;
+    let service = record.service()?;
     let cause = format!("a standby has replaced this primary of `{service}`");
     let next_step =
         format!("once it may return, run `{}`", record.target.disable_command(record.kind()));

@@ -213,10 +213,12 @@ mod tests {
     async fn problem_keeps_its_start_and_only_changes_notify() {
         let process = SimProcess::new("n1", 1, tokio::time::Instant::now());
         let test = async {
-            let (list, zones) = (ProblemList::default(), ProblemSource::Zones);
+            let list = ProblemList::default();
+            let zones = ProblemSource::Zones;
             let problem = |cause| AgentProblem::warning("zone a", cause, "");
             list.raise(zones, problem("first"));
-            let (since, changes) = (wall_time(), list.subscribe());
+            let since = wall_time();
+            let changes = list.subscribe();
             tokio::time::sleep(Duration::from_secs(9)).await;
             list.set(zones, [problem("first")]);
             list.set(ProblemSource::Reload, []);

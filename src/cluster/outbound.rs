@@ -50,7 +50,8 @@ async fn race_connection_attempts<T>(
     preferred: impl Future<Output = io::Result<T>>,
     fallback: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    let (mut preferred, fallback) = (pin!(preferred), pin!(fallback));
+    let mut preferred = pin!(preferred);
+    let fallback = pin!(fallback);
     match timeout(HEAD_START, preferred.as_mut()).await {
         Ok(Ok(connected)) => Ok(connected),
         Ok(Err(_)) => fallback.await,
@@ -105,7 +106,9 @@ mod tests {
             sleep(Duration::from_millis(ms)).await;
             result.map_err(io::Error::from)
         };
-        let (bound, other, never) = (Ok("bound"), Ok("other"), 1_000_000);
+        let bound = Ok("bound");
+        let other = Ok("other");
+        let never = 1_000_000;
         for (preferred, fallback, expected) in [
             ((50, bound), (1, other), (50, bound)),
             ((600, bound), (600, other), (600, bound)),

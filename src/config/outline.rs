@@ -80,7 +80,8 @@ impl ConfigOutline {
         signed: &SignedZones,
     ) {
         for zone in zones {
-            let (mut count, mut sum) = (0_usize, 0_u32);
+            let mut count = 0_usize;
+            let mut sum = 0_u32;
             for (owner, set) in zone.rrsets() {
                 for data in set.data() {
                     count += 1;
@@ -126,7 +127,8 @@ impl ConfigOutline {
     pub fn diff(&self, next: &Self) -> Vec<ConfigChange> {
         let all: BTreeSet<&String> = self.items.keys().chain(next.items.keys()).collect();
         let change = |item: &String| {
-            let (before, after) = (self.items.get(item), next.items.get(item));
+            let before = self.items.get(item);
+            let after = next.items.get(item);
             let (sign, mut details) = match (before, after) {
                 (None, _) if !item.starts_with(SETTING_PREFIX) => ('+', Vec::new()),
                 (_, None) if !item.starts_with(SETTING_PREFIX) => ('-', Vec::new()),

@@ -40,7 +40,9 @@ pub(crate) struct Diagnostics {
 impl Diagnostics {
     pub(crate) fn new(origin: InputOrigin) -> Self {
         let interfaces = OnceCell::new();
-        let (errors, missing, disabled_checks) = (Vec::new(), Vec::new(), Vec::new());
+        let errors = Vec::new();
+        let missing = Vec::new();
+        let disabled_checks = Vec::new();
         Self { origin, errors, missing, warnings: Vec::new(), disabled_checks, interfaces }
     }
 
@@ -144,7 +146,8 @@ pub(crate) fn get_integer_in_range(
     if bounds.contains(&number) {
         return Some(number);
     }
-    let (low, high) = (bounds.start(), bounds.end());
+    let low = bounds.start();
+    let high = bounds.end();
     let text = if *high == i64::MAX {
         format!("`{key}` cannot be {number}, must be at least {low}")
     } else {

@@ -116,7 +116,8 @@ impl CatalogAccess {
             return Ok(Self::for_client_agent(config, identity, data_dir, rpc));
         }
         let (publisher, reader) = publish::view_channel();
-        let (tokens, dialer) = (AgentTokenStore::open(config), rpc.dialer.clone());
+        let tokens = AgentTokenStore::open(config);
+        let dialer = rpc.dialer.clone();
         let transport = Arc::clone(&rpc.transport);
         let datacenters = DatacenterRouter::new(config, transport, dialer.clone(), stop.clone());
         let route = datacenters.route_to_primary_datacenter();
@@ -173,9 +174,11 @@ impl CatalogAccess {
         rpc: &RpcEndpoint,
     ) -> Self {
         let seed = new_rng().u64(..);
-        let (tokens, dialer) = (AgentTokenStore::open(config), rpc.dialer.clone());
+        let tokens = AgentTokenStore::open(config);
+        let dialer = rpc.dialer.clone();
         let acls = AclFollower::start(config, tokens.clone());
-        let (route, peers) = (ServerRoute::new(seed), Arc::<ArcSwap<Vec<RaftPeer>>>::default());
+        let route = ServerRoute::new(seed);
+        let peers = Arc::<ArcSwap<Vec<RaftPeer>>>::default();
         let options = CatalogCacheOptions {
             pinned: vec![ExcerptKey::Node(identity.node.clone())],
             file: data_dir.as_ref().map(|dir| dir.path().join("held")),
@@ -319,7 +322,8 @@ impl RemoteCatalog {
     pub(crate) fn spawn_tasks(&self, members: &PoolHandle, tasks: &mut TaskGroup<'_>) {
         let cache = self.cache.clone();
         tasks.spawn_with_cleanup("held catalog", move |stop| cache.run(stop));
-        let (remote, members) = (self.clone(), members.clone());
+        let remote = self.clone();
+        let members = members.clone();
         tasks.spawn("servers", || remote.keep_server_list_updated(members));
     }
 
@@ -371,7 +375,8 @@ impl RemoteCatalog {
         rebalance.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut binding = ClusterBinding::new(self.cache.cluster());
         loop {
-            let (list, now) = (members.members(), clock::now());
+            let list = members.members();
+            let now = clock::now();
             binding.update_from_members(&list, now);
             self.update_server_list(&binding, &list);
             members.needs_diagnosis.notify_one();

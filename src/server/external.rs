@@ -84,8 +84,8 @@ impl ExternalAccess {
 
     /// Runs a check. A failure counts only if no other server finds the target healthy.
     pub(crate) async fn run_check(&self, check: &Check) -> Option<ExternalResult> {
-        let (definition, networks) =
-            (check.definition.as_ref()?, self.checks.borrow().networks.clone());
+        let definition = check.definition.as_ref()?;
+        let networks = self.checks.borrow().networks.clone();
         let own = self.prober.run(&check.id, definition, networks).await?;
         metrics::counter!("lictor.external_checks.runs").increment(1);
         if own.status != Some(HealthStatus::Critical) {
@@ -115,8 +115,8 @@ impl ExternalAccess {
         let peers = cluster.peers.iter().take(OPINIONS_MAX);
         let mut calls: FuturesUnordered<_> =
             peers.map(|peer| self.ask(peer.address, request, timeout)).collect();
-        let (mut deadline, mut is_confirmed) =
-            (Instant::now() + timeout + RPC_MARGIN, calls.is_empty());
+        let mut deadline = Instant::now() + timeout + RPC_MARGIN;
+        let mut is_confirmed = calls.is_empty();
         while let Ok(Some(response)) = timeout_at(deadline, calls.next()).await {
             let result = response.ok().flatten();
             match result.as_ref().and_then(|it| it.status) {
@@ -141,7 +141,8 @@ impl ExternalAccess {
         request: &OpinionRequest,
         timeout: Duration,
     ) -> Result<Option<ExternalResult>, RpcError> {
-        let (method, body) = (RpcMethod::SecondOpinion, encode_message(request));
+        let method = RpcMethod::SecondOpinion;
+        let body = encode_message(request);
         let call =
             RpcCall { method, body, timeout: timeout + RPC_MARGIN, connect_timeout: RPC_MARGIN };
         decode_message(&self.transport.call(server, call).await?)
@@ -182,13 +183,15 @@ impl ExternalAccess {
 
     /// Reports the servers that lack some of this one's settings. Never returns.
     pub(crate) async fn compare_settings_with_peers(&self) {
-        let (mut checks, mut blocks) = (self.checks.subscribe(), self.kubernetes.subscribe());
+        let mut checks = self.checks.subscribe();
+        let mut blocks = self.kubernetes.subscribe();
         loop {
             let networks: Vec<_> =
                 checks.borrow_and_update().networks.0.iter().map(ToString::to_string).collect();
             let clusters: Vec<_> =
                 blocks.borrow_and_update().iter().map(|it| it.node.clone()).collect();
-            let (mut problems, status) = (Vec::new(), self.proposer.cluster_status());
+            let mut problems = Vec::new();
+            let status = self.proposer.cluster_status();
             for peer in status.peers.iter().filter(|_| 1 < status.peers.len()) {
                 problems.extend(
                     self.compare_networks(peer, &networks, status.leader == Some(peer.id)).await,

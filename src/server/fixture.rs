@@ -140,7 +140,9 @@ impl Host for SimulatedHost {
         backend: &CatalogBackend,
         _: &mut TaskGroup<'_>,
     ) {
-        let (handle, backend, http) = (Arc::clone(handle), backend.clone(), self.http.clone());
+        let handle = Arc::clone(handle);
+        let backend = backend.clone();
+        let http = self.http.clone();
         (self.options.on_start)(FixtureAgent { handle, backend, http });
     }
 
@@ -231,7 +233,8 @@ impl FixtureAgent {
 
     /// Sends a raw DNS message to this agent and returns the first response message.
     pub(crate) async fn exchange_dns(&self, bytes: Vec<u8>) -> Option<Vec<u8>> {
-        let (source, transport) = (SocketAddr::from(([127, 0, 0, 1], 5_353)), DnsTransport::Tcp);
+        let source = SocketAddr::from(([127, 0, 0, 1], 5_353));
+        let transport = DnsTransport::Tcp;
         let incoming = IncomingQuery { bytes: &bytes, transport, source };
         Some(self.handle.dns.exchange(&incoming).await?.0)
     }

@@ -55,7 +55,8 @@ impl FailedWatches {
     }
 
     fn insert(&self, name: &str) -> Arc<str> {
-        let (mut all, name) = (lock(&self.0), Arc::from(name));
+        let mut all = lock(&self.0);
+        let name = Arc::from(name);
         all.retain(|it| 0 < it.strong_count());
         all.push(Arc::downgrade(&name));
         name
@@ -92,7 +93,8 @@ impl WatchSet {
     }
 
     fn spawn(&mut self, watch: WatchDefinition) -> DropGuard {
-        let (runner, stop) = (Arc::clone(&self.runner), CancellationToken::new());
+        let runner = Arc::clone(&self.runner);
+        let stop = CancellationToken::new();
         TaskGroup(&mut self.tasks, &stop)
             .spawn_with_cleanup("watch", move |stop| Arc::clone(&runner).run(watch.clone(), stop));
         stop.drop_guard()
@@ -210,7 +212,8 @@ impl WatchRunner {
         index: u64,
         is_denied: &mut bool,
     ) -> Result<(u64, Value), String> {
-        let (query, encode) = (&watch.query, |text| utf8_percent_encode(text, NON_ALPHANUMERIC));
+        let query = &watch.query;
+        let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
         let mut uri = format!("{}{}?index={index}", query.route, encode(&query.subject));
         for (name, value) in &query.params {
             // Writing to a `String` cannot fail.
@@ -248,8 +251,8 @@ impl WatchRunner {
     }
 
     async fn run_handler(&self, definition: &WatchDefinition, index: u64, body: &str) -> bool {
-        let (mut running, watch) =
-            (pin!(self.handlers.run(definition, index, body)), &definition.name);
+        let mut running = pin!(self.handlers.run(definition, index, body));
+        let watch = &definition.name;
         let result = match timeout(SLOW_HANDLER_THRESHOLD, &mut running).await {
             Ok(result) => result,
             Err(_) => {

@@ -42,7 +42,9 @@ fn disk_filled_under_writes_recovers_once_space_is_freed() {
         let acknowledged = Mutex::new(Vec::new());
         thread::scope(|scope| {
             for writer in 0..3 {
-                let (acknowledged, value, address) = (&acknowledged, &value, agent.http);
+                let acknowledged = &acknowledged;
+                let value = &value;
+                let address = agent.http;
                 scope.spawn(move || {
                     let mut connection = HttpConnection::open(address).unwrap();
                     for number in 0.. {
@@ -72,7 +74,8 @@ fn disk_filled_under_writes_recovers_once_space_is_freed() {
 /// Limits the agent's file size, so that writes beyond the limit fail as they would on a broken
 /// disk.
 fn limit_file_size(agent: &TestAgent, bytes: &str) {
-    let (pid, limit) = (agent.pid().to_string(), format!("--fsize={bytes}:"));
+    let pid = agent.pid().to_string();
+    let limit = format!("--fsize={bytes}:");
     let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
     assert!(status.expect("prlimit (util-linux) is installed").success());
 }
@@ -169,7 +172,8 @@ impl Drop for SmallDisk {
 
 #[test]
 fn follower_restarted_on_full_disk_serves_stale_data_until_space_is_freed() {
-    let (dirs, disk) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), SmallDisk::mount());
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let disk = SmallDisk::mount();
     let leader = TestAgent::server(dirs[0].path()).start();
     let _second = leader.peer_server("n2", dirs[1].path()).start();
     let pid_file = format!("-pid-file={}", disk.path("pid").display());

@@ -195,7 +195,8 @@ fn libc_resolves_services() {
 fn systemd_resolved_forwards_consul_domain() {
     require_program("ip", "iproute2");
     require_program("setpriv", "util-linux");
-    let (root, dir) = (systemd_resolved_root(), repository_root().join("tests/compat/resolved"));
+    let root = systemd_resolved_root();
+    let dir = repository_root().join("tests/compat/resolved");
     let quoted = [dir.join("program.sh"), root, dir].map(|it| format!("'{}'", it.display()));
     let script = format!("exec sh {} \"$0\" \"$@\"", quoted.join(" "));
     check_transcripts("resolved", |case| {
@@ -214,7 +215,8 @@ fn check_resolver_transcripts(program: &ExternalProgram) {
         let agent = agent_for_case(case, dns).start();
         let running = RunningProgram::start(program, case, dns, agent.dns);
         let log = running.log_path().display().to_string();
-        let (address, args) = (running.dns.to_string(), dig_server_args(running.dns));
+        let address = running.dns.to_string();
+        let args = dig_server_args(running.dns);
         run_case(case, &agent, &[("LICTOR_DNS_ADDR", &address), ("server", &args), ("log", &log)])
     });
 }
@@ -248,7 +250,8 @@ fn agent_for_case(case: &Path, program: SocketAddr) -> AgentBuilder {
 /// Runs the transcript `case` against `agent`, with `env` as additional environment variables.
 fn run_case(case: &Path, agent: &TestAgent, env: &[(&str, &str)]) -> Result<(), String> {
     let path = search_path();
-    let (http, dns) = (agent.http.to_string(), dig_server_args(agent.dns));
+    let http = agent.http.to_string();
+    let dns = dig_server_args(agent.dns);
     let common = [("PATH", path.as_str()), ("CONSUL_HTTP_ADDR", &http), ("agent", &dns)];
     run_transcript_file(case, &[&common, env].concat())
 }
@@ -306,7 +309,8 @@ const UNUSED_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOS
 #[test]
 fn transcript_mismatch_is_reported() {
     let agent = agent_for_case(Path::new("none.txt"), UNUSED_ADDRESS).start();
-    let (path, args) = (search_path(), dig_server_args(agent.dns));
+    let path = search_path();
+    let args = dig_server_args(agent.dns);
     let env = [("PATH", path.as_str()), ("server", &args)];
     let text = "```console\n$ dig $server +short primary.web.service.consul\n10.0.0.99\n```\n";
     let (_, error) = console_blocks(text)[0].run(repository_root(), &env);

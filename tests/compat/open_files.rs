@@ -16,7 +16,8 @@ fn fd_exhaustion_delays_only_new_connections() {
     store_sample_data(&agent);
     // Lowering the limit prevents new file descriptors but does not close existing ones.
     let limit_open_files = |count: &str| {
-        let (pid, limit) = (agent.pid().to_string(), format!("--nofile={count}:"));
+        let pid = agent.pid().to_string();
+        let limit = format!("--nofile={count}:");
         let status = Command::new("prlimit").args(["--pid", &pid, &limit]).status();
         assert!(status.expect("prlimit (util-linux) is installed").success());
     };

@@ -43,7 +43,8 @@ fn documented_operations_keep_cluster_available() {
     agents.sort_by_key(|server| server.is_leader);
     let node = br#"{"Node": "n1", "Address": "10.0.0.9", "Service": {"Service": "web"}}"#;
     assert_eq!(http_exchange(client.http, "PUT", "/v1/catalog/register", node).0, 200);
-    let (is_done, query_count) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let is_done = AtomicBool::new(false);
+    let query_count = AtomicUsize::new(0);
     std::thread::scope(|scope| {
         let dns = scope.spawn(|| {
             while !is_done.load(Ordering::Relaxed) {

@@ -46,7 +46,8 @@ fn agent_exports_metrics_used_by_alerts() {
         assert!(created.status.success(), "{args}");
     }
     let file = |name: &str| dir.path().join(name).display().to_string();
-    let (certificate, key) = (file("dc1-server-consul-0.pem"), file("dc1-server-consul-0-key.pem"));
+    let certificate = file("dc1-server-consul-0.pem");
+    let key = file("dc1-server-consul-0-key.pem");
     let config = format!("cert_file = \"{certificate}\" key_file = \"{key}\"");
     let agent = TestAgent::dev().args(["-hcl", &config]).start();
     let text = agent.http_ok("GET", "/v1/agent/metrics?format=prometheus", "");

@@ -19,7 +19,8 @@ fn check_transcript(path: &Path, env: &[(&str, &str)]) {
 
 fn check_transcript_with_agent(path: &Path, settings: &str, env: &[(&str, &str)]) {
     let agent = TestAgent::dev().args(["-hcl", settings]).start();
-    let (http, dns) = (agent.http.to_string(), agent.dns.to_string());
+    let http = agent.http.to_string();
+    let dns = agent.dns.to_string();
     check_transcript(
         path,
         &[env, &[("CONSUL_HTTP_ADDR", &http), ("LICTOR_DNS_ADDR", &dns)]].concat(),

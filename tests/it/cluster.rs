@@ -35,7 +35,8 @@ fn leader_kill_loses_no_acknowledged_write() {
     let servers = cluster.agents();
     let leader = servers.iter().find(|server| server.is_leader).unwrap();
     let other = servers.iter().find(|server| !server.is_leader).unwrap();
-    let (count, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let count = AtomicUsize::new(0);
+    let is_done = AtomicBool::new(false);
     let wait_for_writes = |more: usize| {
         let enough = count.load(Ordering::Acquire) + more;
         wait_until("more writes are acknowledged", || enough <= count.load(Ordering::Acquire));
@@ -207,7 +208,8 @@ fn every_agent_answers_for_every_datacenter() {
 #[test]
 fn global_token_is_valid_in_all_datacenters() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, management) = (dir.path().join("acl.hcl"), "11111111-1111-1111-1111-111111111111");
+    let file = dir.path().join("acl.hcl");
+    let management = "11111111-1111-1111-1111-111111111111";
     let config = format!(
         "primary_datacenter = \"dc1\" acl {{ enabled = true default_policy = \"allow\" \
          tokens {{ initial_management = \"{management}\" }} }}"
@@ -235,7 +237,8 @@ fn global_token_is_valid_in_all_datacenters() {
         let created: Value = serde_json::from_str(&created).unwrap();
         ["AccessorID", "SecretID"].map(|key| created[key].as_str().unwrap().to_owned())
     };
-    let ([accessor, global], [_, local]) = (create(false), create(true));
+    let [accessor, global] = create(false);
+    let [_, local] = create(true);
     for agent in [other, client] {
         assert_eq!(request(agent, "PUT", "/v1/kv/a", &global, "x").0, 200, "{}", agent.name);
         assert_eq!(request(agent, "PUT", "/v1/kv/b", &global, "x").0, 403, "{}", agent.name);
@@ -277,7 +280,8 @@ fn global_token_is_valid_in_all_datacenters() {
 #[test]
 fn service_syncs_with_its_token_without_agent_token() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, management) = (dir.path().join("acl.hcl"), "11111111-1111-1111-1111-111111111111");
+    let file = dir.path().join("acl.hcl");
+    let management = "11111111-1111-1111-1111-111111111111";
     let config = format!(
         "acl {{ enabled = true default_policy = \"deny\" \
          tokens {{ initial_management = \"{management}\" }} }}"
@@ -328,7 +332,8 @@ fn secure_cluster_rotates_gossip_key_and_requires_token() {
         let keys = listed.lines().filter(|line| line.ends_with("[2/2]"));
         keys.map(|line| line.split_whitespace().next().unwrap().to_owned()).collect()
     };
-    let (old, new) = (keys(), lictor(&["keygen"]));
+    let old = keys();
+    let new = lictor(&["keygen"]);
     assert_eq!(old.len(), 1);
     for (flag, key) in [("-install", new.trim()), ("-use", new.trim()), ("-remove", &old[0])] {
         lictor(&["keyring", flag, key]);

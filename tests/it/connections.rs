@@ -68,7 +68,8 @@ fn rpc_max_conns_per_client_is_enforced() {
         serde_json::from_str(&agent.http_ok("GET", "/v1/agent/members", "")).unwrap();
     let port: u16 = members[0]["Tags"]["port"].as_str().unwrap().parse().unwrap();
     let open = || TcpStream::connect(("127.0.0.1", port)).unwrap();
-    let (_first, mut second) = (open(), open());
+    let _first = open();
+    let mut second = open();
     second.write_all(b"\xFFlictor>").unwrap();
     second.set_read_timeout(Some(READ_TIMEOUT)).unwrap();
     let mut refusal = Vec::new();

@@ -14,7 +14,8 @@ use crate::harness::{AgentBuilder, TestAgent, wait_until};
 
 #[test]
 fn exec_is_repeated_until_it_prints_a_server() {
-    let (server, dir) = (TestAgent::dev().start(), tempfile::tempdir().unwrap());
+    let server = TestAgent::dev().start();
+    let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("HUNTER");
     let agent = joining_agent(&format!("exec=cat \"{}\"", file.display())).start();
     agent.wait_for_line("the program failed");
@@ -39,7 +40,8 @@ fn only_retry_join_runs_programs() {
 
 #[test]
 fn aws_uses_instance_role_and_follows_pages() {
-    let (server, aws) = (TestAgent::dev().start(), MockAws::start());
+    let server = TestAgent::dev().start();
+    let aws = MockAws::start();
     let agent = joining_agent(&aws.entry(&format!("port={}", gossip_port(&server)))).start();
     agent.wait_for_line("(LAN) joined");
     let request = aws.wait_for_api_request();
@@ -68,7 +70,8 @@ fn aws_prefers_entry_then_environment_then_shared_file() {
         ("", "ENV", "ENV"),
         ("", "", "FILE"),
     ] {
-        let (aws, id) = (MockAws::start(), format!("AWS_ACCESS_KEY_ID={id}"));
+        let aws = MockAws::start();
+        let id = format!("AWS_ACCESS_KEY_ID={id}");
         let env = ["env", &file, &id, "AWS_SECRET_ACCESS_KEY=HUNTER", "AWS_PROFILE=ops"];
         let entry = aws.entry(&format!("region=denied-1 {keys}"));
         let agent = joining_agent(&entry).with_wrapper(env).start();
@@ -191,7 +194,8 @@ impl MockAws {
 }
 
 fn read_request(stream: &TcpStream) -> Option<String> {
-    let (mut reader, mut request) = (BufReader::new(stream), String::new());
+    let mut reader = BufReader::new(stream);
+    let mut request = String::new();
     while !request.ends_with("\r\n\r\n") {
         reader.read_line(&mut request).ok().filter(|length| *length != 0)?;
     }

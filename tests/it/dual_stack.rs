@@ -20,11 +20,14 @@ fn wildcard_accepts_both_families_on_every_listener() {
         let ports = "ports { dns_tls = 0 dns_quic = 0 }";
         let agent =
             agent_listening_on(wildcard).args(["-serf-wan-port", "0", "-hcl", ports]).start();
-        let (local, wan) = (first_member(&agent, ""), first_member(&agent, "?wan=1"));
+        let local = first_member(&agent, "");
+        let wan = first_member(&agent, "?wan=1");
         let number = |value: &Value| value.to_string().trim_matches('"').parse::<u16>().unwrap();
-        let (rpc, lan, wan) =
-            (number(&local["Tags"]["port"]), number(&local["Port"]), number(&wan["Port"]));
-        let (tls, quic) = (logged_port(&agent, "network=tls"), logged_port(&agent, "network=quic"));
+        let rpc = number(&local["Tags"]["port"]);
+        let lan = number(&local["Port"]);
+        let wan = number(&wan["Port"]);
+        let tls = logged_port(&agent, "network=tls");
+        let quic = logged_port(&agent, "network=quic");
         for ip in loopback_addresses() {
             assert_eq!(
                 http_request((ip, agent.http.port()).into(), "GET", "/v1/agent/self", b"").0,

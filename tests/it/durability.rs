@@ -44,7 +44,8 @@ struct KvWriter {
 impl KvWriter {
     fn new(seed: u64) -> Self {
         let rng = fastrand::Rng::with_seed(seed);
-        let (keys, reported) = (BTreeMap::new(), BTreeMap::new());
+        let keys = BTreeMap::new();
+        let reported = BTreeMap::new();
         Self {
             prefix: format!("w{seed}"),
             rng,

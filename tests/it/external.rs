@@ -59,8 +59,8 @@ fn host_name_that_does_not_resolve_is_only_in_srv_answers() {
 fn no_name_or_redirect_leads_outside_the_allowed_networks() {
     let forbidden = TcpListener::bind("127.0.0.1:0").unwrap();
     let allowed = TcpListener::bind("127.0.0.2:0").unwrap();
-    let (port, redirector) =
-        (forbidden.local_addr().unwrap().port(), allowed.local_addr().unwrap());
+    let port = forbidden.local_addr().unwrap().port();
+    let redirector = allowed.local_addr().unwrap();
     std::thread::spawn(move || {
         for mut stream in allowed.incoming().flatten() {
             BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);

@@ -58,7 +58,8 @@ fn servers_publish_network_coordinates() {
 
 #[test]
 fn address_without_port_gets_own_gossip_port() {
-    let (lan, wan) = (free_address().port(), free_address().port());
+    let lan = free_address().port();
+    let wan = free_address().port();
     let ports = [format!("-serf-lan-port={lan}"), format!("-serf-wan-port={wan}")];
     let agent =
         |node: &str, ip: &str| TestAgent::dev().args(["-node", node, "-bind", ip]).args(&ports);

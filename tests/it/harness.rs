@@ -374,7 +374,8 @@ impl HttpConnection {
         let mut line = self.read_line()?;
         let status = line.split(' ').nth(1).and_then(|code| code.parse().ok());
         let status = status.ok_or(io::ErrorKind::InvalidData)?;
-        let (mut index, mut length) = (None, 0);
+        let mut index = None;
+        let mut length = 0;
         while !line.is_empty() {
             line = self.read_line()?.to_ascii_lowercase();
             if let Some(value) = line.strip_prefix("x-consul-index: ") {

@@ -68,7 +68,8 @@ fn blocked_endpoints_and_disallowed_writes_are_refused() {
 fn reload_updates_blocked_endpoints_and_connection_limit() {
     let (dir, agent) = start_with_config(r#"{"limits": {"http_max_conns_per_client": 2}}"#);
     let open = || TcpStream::connect(agent.http).unwrap();
-    let (first, second) = (open(), open());
+    let first = open();
+    let second = open();
     assert!(raw_exchange(open(), "GET /v1/status/leader").starts_with("HTTP/1.1 429 "));
     let settings = r#"{"limits": {"http_max_conns_per_client": 3}, "http_config": {"block_endpoints": ["/v1/kv"]}}"#;
     fs_err::write(dir.path().join("settings.json"), settings).unwrap();

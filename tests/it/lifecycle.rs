@@ -196,12 +196,15 @@ fn failed_api_reload_changes_nothing_and_returns_cause() {
 
 #[test]
 fn every_flag_is_accepted_in_both_syntaxes() {
-    let (dir, own) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let own = tempfile::tempdir().unwrap();
     write_file(dir.path(), "a.json", "{}");
     let own = |name: &str| own.path().join(name).display().to_string();
     // With `-config-format` set, every file in the config directory is loaded, so put the output
     // files in another directory.
-    let (log_file, pid_file, zones) = (own("log"), own("pid"), own(""));
+    let log_file = own("log");
+    let pid_file = own("pid");
+    let zones = own("");
     let folder = dir.path().display().to_string();
     let file = dir.path().join("a.json").display().to_string();
     let flags = [

@@ -212,7 +212,8 @@ fn http_limits() -> Vec<(&'static str, String)> {
 }
 
 fn open_file_limits() -> Vec<(&'static str, String)> {
-    let (few, many) = (OpenFileBudget::from_limit(1_024), OpenFileBudget::from_limit(20_000));
+    let few = OpenFileBudget::from_limit(1_024);
+    let many = OpenFileBudget::from_limit(20_000);
     vec![
         ("HTTP connections with 1,024 files", format_count(few.http_connections)),
         ("HTTP connections with 20,000 files", format_count(many.http_connections)),

@@ -23,7 +23,8 @@ fn documented_commands_print_documented_output() {
             continue;
         }
         let agent = TestAgent::dev().args(["-config-dir", "zones/example"]).start();
-        let (http, dns) = (agent.http.to_string(), agent.dns.to_string());
+        let http = agent.http.to_string();
+        let dns = agent.dns.to_string();
         let env = [("CONSUL_HTTP_ADDR", http.as_str()), ("LICTOR_DNS_ADDR", &dns)];
         for block in blocks {
             let error = block.run(repository_root(), &env).1;

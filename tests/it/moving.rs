@@ -99,7 +99,8 @@ fn data_that_import_dir_skips_is_named() {
 
 #[test]
 fn consul_snapshot_is_inspected_and_decoded_as_bare_state_file() {
-    let (dir, snapshot) = (tempfile::tempdir().unwrap(), Path::new("tests/moving/sample.snap"));
+    let dir = tempfile::tempdir().unwrap();
+    let snapshot = Path::new("tests/moving/sample.snap");
     let packed = fs::File::open(snapshot).unwrap();
     tar::Archive::new(GzDecoder::new(packed)).unpack(dir.path()).unwrap();
     let state = dir.path().join("state.bin");

@@ -183,7 +183,8 @@ fn unreachable_datacenter_is_a_problem_until_its_servers_are_removed() {
 
 #[test]
 fn only_a_scheduled_backup_becomes_overdue() {
-    let (dir, key) = (tempfile::tempdir().unwrap(), "/v1/kv/lictor/backup-deadline");
+    let dir = tempfile::tempdir().unwrap();
+    let key = "/v1/kv/lictor/backup-deadline";
     let server = TestAgent::dev().start();
     let snapshot = |arguments: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_lictor"));
@@ -237,7 +238,8 @@ fn watch_reports_problems_and_the_loss_of_all_servers() {
 
 #[test]
 fn failed_run_of_a_starting_instance_fails_the_status_of_its_service() {
-    let (agent, silent) = (TestAgent::dev().start(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let agent = TestAgent::dev().start();
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let check = |address| json!({"HTTP": format!("http://{address}/v1/none"), "Interval": "1h", "Timeout": "30m"});
     let checks = [agent.http, silent.local_addr().unwrap()].map(check);
     for service in [json!({"Name": "web"}), json!({"Name": "web", "ID": "new", "Checks": checks})] {

@@ -97,7 +97,9 @@ async fn stalled_handshakes_and_reset_streams_do_not_block() {
 async fn stall_handshake(endpoint: &Endpoint, server: SocketAddr) -> UdpSocket {
     let relay = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let _connecting = endpoint.connect(relay.local_addr().unwrap(), "localhost").unwrap();
-    let (client, mut packet, mut has_retried) = (endpoint.local_addr().unwrap(), [0; 2_000], false);
+    let client = endpoint.local_addr().unwrap();
+    let mut packet = [0; 2_000];
+    let mut has_retried = false;
     loop {
         let received = tokio::time::timeout(Duration::from_secs(60), relay.recv_from(&mut packet));
         let (length, from) = received.await.expect("the handshake continues").unwrap();

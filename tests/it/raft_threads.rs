@@ -19,7 +19,9 @@ use tokio_util::sync::CancellationToken;
 fn heartbeats_and_entries_flow_while_the_main_runtime_is_blocked() {
     raft_threads::start().unwrap();
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let (main, other, timeout) = (runtime(), runtime(), Duration::from_secs(30));
+    let main = runtime();
+    let other = runtime();
+    let timeout = Duration::from_secs(30);
     let listener = main.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let address = listener.local_addr().unwrap();
     let options = RpcServerOptions {

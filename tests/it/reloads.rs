@@ -78,7 +78,8 @@ fn reloaded_settings_take_effect() {
     let settings = r#"acl { enabled = true default_policy = "deny" tokens { master = "root" } }
         check { name = "c" ttl = "1h" }"#;
     let agent = TestAgent::dev().args(["-hcl", settings, "-config-dir"]).args([dir.path()]).start();
-    let (checks, overview) = ("/v1/agent/checks?token=root", "/v1/internal/ui/overview?token=root");
+    let checks = "/v1/agent/checks?token=root";
+    let overview = "/v1/internal/ui/overview?token=root";
     // Each setting makes the text appear in the response, or disappear from it.
     for (key, value, path, text) in [
         ("node_meta.rack", r#""r7""#, "/v1/catalog/nodes?token=root", "r7"),
@@ -113,7 +114,8 @@ fn reloaded_settings_take_effect() {
 
 #[test]
 fn token_from_the_api_stays_until_another_is_configured() {
-    let (dir, data) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let data = tempfile::tempdir().unwrap();
     let acl = r#"acl { enabled = true default_policy = "deny" enable_token_persistence = true tokens { master = "root" } }"#;
     let configure = |token| {
         fs::write(dir.path().join("a.hcl"), format!("acl_agent_master_token = {token:?}")).unwrap();
@@ -252,7 +254,8 @@ fn new_id_of_a_primary_causes_no_failover() {
 
 #[test]
 fn reload_reports_a_rejected_zone_until_it_is_fixed() {
-    let (dir, zones) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let zones = tempfile::tempdir().unwrap();
     let file = zones.path().join("example.test.zone");
     let valid = "$TTL 60\n@ SOA ns host 1 60 60 60 60\n@ NS ns\nns A 10.0.0.1\n";
     fs::write(&file, valid).unwrap();

@@ -38,7 +38,8 @@ const REQUESTS: [(&str, &str); 4] = [
 
 #[test]
 fn agent_output_has_no_credentials_or_control_chars() {
-    let (other, directory) = (TestAgent::dev().start(), tempfile::tempdir().unwrap());
+    let other = TestAgent::dev().start();
+    let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();
     let config = CONFIG.replace("AGENT", &other.http.to_string());
     let agent = TestAgent::dev()

@@ -157,7 +157,8 @@ fn wait_for_service(agent: &TestAgent, name: &str) -> u64 {
 /// snapshot.
 #[test]
 fn snapshot_restores_on_another_server() {
-    let (old, new) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let old = tempfile::tempdir().unwrap();
+    let new = tempfile::tempdir().unwrap();
     let agent = TestAgent::server(old.path()).start();
     put_keys(&agent, "x");
     let saved: Value = serde_json::from_str(&agent.http_ok("GET", "/v1/kv/?recurse", "")).unwrap();

@@ -128,7 +128,8 @@ fn handle_request(
     agent: SocketAddr,
 ) -> std::io::Result<()> {
     let mut reader = BufReader::new(stream);
-    let (mut first, mut length) = (String::new(), 0);
+    let mut first = String::new();
+    let mut length = 0;
     reader.read_line(&mut first)?;
     loop {
         let mut line = String::new();
@@ -144,7 +145,8 @@ fn handle_request(
     let mut body = vec![0; length];
     reader.read_exact(&mut body)?;
     let mut words = first.split(' ');
-    let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let method = words.next().unwrap_or_default();
+    let path = words.next().unwrap_or_default();
     let (status, body) = match server {
         HostileServerMode::AlwaysError => (500, HOSTILE_TEXT.as_bytes().to_vec()),
         HostileServerMode::AlwaysOk => (200, HOSTILE_TEXT.as_bytes().to_vec()),

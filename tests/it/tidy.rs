@@ -469,7 +469,8 @@ fn crate_paths(text: &str) -> Vec<(usize, &str)> {
             found.push((start, &text[start..]));
             continue;
         };
-        let (mut depth, mut item) = (0, 0);
+        let mut depth = 0;
+        let mut item = 0;
         for (offset, character) in items.char_indices() {
             match character {
                 '{' => depth += 1,
@@ -598,7 +599,8 @@ fn platform_marks(source: &Source) -> Vec<String> {
 /// family, such as `hyper` and `hyper-util`.
 fn unexplained_dependencies(manifest: &str) -> Vec<String> {
     let mut violations = Vec::new();
-    let (mut is_inside, mut is_explained) = (false, false);
+    let mut is_inside = false;
+    let mut is_explained = false;
     let mut family = "";
     for (number, line) in numbered(manifest) {
         if line.starts_with('[') {

@@ -121,7 +121,8 @@ fn tls_rollout_and_ca_rotation_cause_no_outage() {
             assert_eq!(response.status, 200, "{response:?}");
         }
     };
-    let (is_done, query_count) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let is_done = AtomicBool::new(false);
+    let query_count = AtomicUsize::new(0);
     let written = std::thread::scope(|scope| {
         let writer = scope.spawn(|| write_until_stopped(&is_done, &servers));
         let dns_client = scope.spawn(|| query_until_stopped(&is_done, &servers, &query_count));

@@ -143,7 +143,8 @@ impl CertificateCase {
 
     /// Writes `ca.pem`, `cert.pem` and `key.pem` to a new directory.
     fn write_files(self) -> TempDir {
-        let (key, ca_key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let key = KeyPair::generate().unwrap();
+        let ca_key = KeyPair::generate().unwrap();
         let mut ca_params = CertificateParams::default();
         ca_params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let other_ca = ca_params.self_signed(&ca_key).unwrap().pem();

@@ -229,7 +229,8 @@ impl<'a> MirroredCheck<'a> {
 impl<'a> AliasResolver<'a> {
     /// Computes the status and output of the alias check `root`.
     fn evaluate(&self, root: &CheckId) -> AliasState {
-        let (mut visited, mut targets) = (BTreeSet::new(), Vec::new());
+        let mut visited = BTreeSet::new();
+        let mut targets = Vec::new();
         let mut pending =
             Vec::from_iter(self.local.checks.get(root).map(|it| MirroredCheck::from_local(it)));
         // Each check is expanded at most once, so the loop terminates even if aliases form a cycle.

@@ -92,8 +92,9 @@ fn check(
 fn alias_has_worst_status_of_service_and_node() {
     let web = || service("web", vec![ttl_check("a", 1), ttl_check("b", 1)]);
     let proxy = || service("proxy", vec![alias_check("alias", None, Some("web"))]);
-    let (passing, warning, critical) =
-        (HealthStatus::Passing, HealthStatus::Warning, HealthStatus::Critical);
+    let passing = HealthStatus::Passing;
+    let warning = HealthStatus::Warning;
+    let critical = HealthStatus::Critical;
     check(
         vec![web(), proxy()],
         Vec::new(),
@@ -243,7 +244,8 @@ fn only_remote_nodes_are_watched() {
 
 #[test]
 fn alias_keeps_its_status_until_its_node_is_cached() {
-    let (mut local, mut index) = (LocalView::default(), AliasIndex::default());
+    let mut local = LocalView::default();
+    let mut index = AliasIndex::default();
     let alias = alias_check("alias", Some("n2"), None);
     local::upsert_check(&mut local, alias, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
     local::set_check_result(&mut local, &check_id("alias"), HealthStatus::Passing, String::new());
@@ -253,7 +255,8 @@ fn alias_keeps_its_status_until_its_node_is_cached() {
 
 #[test]
 fn alias_of_a_node_beyond_the_limit_is_critical() {
-    let (mut local, mut index) = (LocalView::default(), AliasIndex::default());
+    let mut local = LocalView::default();
+    let mut index = AliasIndex::default();
     for number in 0..=lictor_base::model::limits::ALIASED_NODES_MAX {
         let name = format!("m{number:03}");
         let alias = alias_check(&name, Some(&name), None);

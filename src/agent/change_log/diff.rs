@@ -22,7 +22,9 @@ pub(super) fn diff_definitions<'a>(
     before: &'a LocalView,
     after: &'a LocalView,
 ) -> Vec<(DefinitionId, DefinitionChange<'a>)> {
-    let (mut services, mut checks, mut counts) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut services = Vec::new();
+    let mut checks = Vec::new();
+    let mut counts = BTreeMap::new();
     for (id, old, new) in diff_maps(&before.checks, &after.checks) {
         let [old, new] = [old, new].map(|check| check.map(|it| &*it.definition));
         if let Some(owner) = old.xor(new).and_then(|it| it.service_id.as_ref())

@@ -69,8 +69,8 @@ impl ChangeLog {
     /// Logs that a TTL check was not updated in time.
     pub(crate) fn log_ttl_expiry(&mut self, id: &CheckId, check: &LocalCheck, now: Now) {
         if self.statuses.record_and_should_log(id, now) {
-            let (service, output) =
-                (service_id_of(&check.definition), redacted_first_line(&check.output));
+            let service = service_id_of(&check.definition);
+            let output = redacted_first_line(&check.output);
             let check = id.as_str();
             tracing::warn!(check, service, output, "Check missed TTL, is now critical");
         }
@@ -141,7 +141,8 @@ fn log_definition_change(change: DefinitionChange<'_>, source: ChangeSource) {
     let by = source.as_str();
     match change {
         DefinitionChange::Service([old, Some(new)], checks) => {
-            let (service, name) = (new.id.as_str(), new.name.as_str());
+            let service = new.id.as_str();
+            let name = new.name.as_str();
             if source != ChangeSource::File && old.is_none_or(|old| old.name != new.name) {
                 warn_about_service_name(new);
             }
@@ -156,7 +157,8 @@ fn log_definition_change(change: DefinitionChange<'_>, source: ChangeSource) {
         }
         DefinitionChange::Check([old, new]) => {
             let Some(latest) = new.or(old) else { return };
-            let (check, service) = (latest.id.as_str(), service_id_of(latest));
+            let check = latest.id.as_str();
+            let service = service_id_of(latest);
             let reason = maintenance_reason(&latest.notes);
             let owner = if service.is_some() { "Service" } else { "Node" };
             match (latest.probe == Probe::Maintenance, old, new) {

@@ -30,7 +30,8 @@ impl<'a> CheckStatusChange<'a> {
     pub(crate) fn from_local(check: &'a LocalCheck, previous: Option<HealthStatus>) -> Self {
         let LocalCheck { definition, status, output, .. } = check;
         let service = definition.service_id.as_ref().map(ServiceId::as_str);
-        let (id, status) = (definition.id.as_str(), *status);
+        let id = definition.id.as_str();
+        let status = *status;
         Self { id, service, node: None, status, output, previous, repeats: None }
     }
 
@@ -38,8 +39,10 @@ impl<'a> CheckStatusChange<'a> {
     #[must_use]
     pub fn from_remote(check: &'a Check, previous: Option<HealthStatus>) -> Self {
         let service = check.service.as_ref().map(|service| service.id.as_str());
-        let (id, node) = (check.id.as_str(), Some(check.node.as_str()));
-        let (status, output) = (check.status, check.output.as_str());
+        let id = check.id.as_str();
+        let node = Some(check.node.as_str());
+        let status = check.status;
+        let output = check.output.as_str();
         Self { id, service, node, status, output, previous, repeats: None }
     }
 

@@ -29,7 +29,8 @@ pub(crate) fn apply_containers(
     remove_stale_definitions(local, list);
     let mut problems = Vec::new();
     for container in &list.containers {
-        let (before, name) = (local.clone(), &container.name);
+        let before = local.clone();
+        let name = &container.name;
         let mut own = container.label_problems.clone();
         if let Err(reason) = register_container(local, container, token, options) {
             // A container is registered completely or not at all.
@@ -143,7 +144,8 @@ fn register_container(
     for service in container.services.clone()?.iter() {
         reject_taken_ids(local, service)?;
         let definition = ServiceDefinition { token: token.to_owned(), ..service.clone() };
-        let (origin, scripts) = (DefinitionSource::Container, ScriptPolicy::Never);
+        let origin = DefinitionSource::Container;
+        let scripts = ScriptPolicy::Never;
         local::upsert_service(local, definition, origin, ExistingChecks::Keep, scripts)
             .map_err(|error| error.to_string())?;
         for check in service.checks.iter().filter(|check| check.probe == Probe::Container) {

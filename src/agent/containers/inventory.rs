@@ -215,7 +215,8 @@ impl ContainerInventory {
         let running = || self.0.values().filter(|it| is_running_state(&it.listed_state));
         let is_agent_in_container = running().any(|it| it.has_node_address);
         let filled_slots: BTreeSet<_> = running().filter_map(|it| it.swarm_slot.as_ref()).collect();
-        let (mut list, mut has_wrong_address) = (ContainerList::default(), false);
+        let mut list = ContainerList::default();
+        let mut has_wrong_address = false;
         for container in self.0.values() {
             // Swarm replaces a crashed container instead of restarting it.
             let is_replaced =

@@ -188,10 +188,13 @@ impl EngineWatcher {
         self.context.engine = api.kind;
         self.context.node_address = *self.address_changes.borrow_and_update();
         self.inventory.expire_all();
-        let (mut subscription, mut events) = (Box::pin(subscribe(client, &api)), None);
+        let mut subscription = Box::pin(subscribe(client, &api));
+        let mut events = None;
         let mut schedule = ComparisonSchedule::new();
-        let (mut listing, mut inspections) = (FuturesUnordered::new(), FuturesUnordered::new());
-        let (mut has_list, mut has_failed) = (false, false);
+        let mut listing = FuturesUnordered::new();
+        let mut inspections = FuturesUnordered::new();
+        let mut has_list = false;
+        let mut has_failed = false;
         let partial_list_due = Instant::now() + STARTUP_WAIT_MAX * 4 / 5;
         loop {
             let has_published = self.lists.borrow().is_some();
@@ -230,7 +233,8 @@ impl EngineWatcher {
                 () = sleep_until(partial_list_due), if has_list && !has_published => {}
                 () = self.clock.sleep_until_deadline(crash_report_due) => {}
                 Some((id, result)) = inspections.next() => {
-                    let (id, result): (String, Result<_, _>) = (id, result);
+                    let id: String = id;
+                    let result: Result<_, _> = result;
                     let delay = if result.is_ok() { LIST_DELAY } else { RECONNECT_DELAY };
                     if self.inventory.record_inspection(&id, result, &self.context, self.clock.now()) {
                         schedule.list_within(delay);
@@ -260,7 +264,8 @@ impl EngineWatcher {
     ) {
         let engine = self.context.engine;
         if self.outage.record_list() {
-            let (engine, host) = (engine.as_str(), client.host());
+            let engine = engine.as_str();
+            let host = client.host();
             tracing::info!(engine, host, "Connected to the container engine");
         }
         schedule.queue.extend(self.inventory.compare_with_list(list.containers, list.scope));

@@ -19,7 +19,8 @@ fn local_view() -> LocalView {
     for body in [r#"{"Name":"web","Tags":["v1"]}"#, r#"{"Name":"db","Tags":["v2"]}"#] {
         let definition = lictor_config::service_from_json(body.as_bytes()).unwrap();
         let id = definition.id.clone();
-        let (definition, origin) = (definition.into(), DefinitionSource::Http);
+        let definition = definition.into();
+        let origin = DefinitionSource::Http;
         local.services.insert(
             id,
             LocalService { registered: std::sync::Arc::clone(&definition), definition, origin },
@@ -100,7 +101,8 @@ fn only_stored_events_wake_watchers() {
 #[test]
 fn remote_job_is_dispatched_only_if_filters_match() {
     let events = SharedEventLog::new(node());
-    let (matching, filtered) = (event("_rexec", ("n1", "", "")), event("_rexec", ("n2", "", "")));
+    let matching = event("_rexec", ("n1", "", ""));
+    let filtered = event("_rexec", ("n2", "", ""));
     assert!(matches!(
         events.store_event_and_notify(matching, &LocalView::default()),
         EventOutcome::RemoteJob(_)

@@ -22,7 +22,8 @@ fn check(script_policy: ScriptPolicy, origin: DefinitionSource, is_allowed: bool
 fn only_an_unchanged_file_keeps_overridden_tags() {
     use DefinitionSource::{File, Http};
     for (origin, port, tag_count) in [(File, 80, 1), (File, 81, 0), (Http, 80, 0)] {
-        let (mut local, id) = (LocalView::default(), service_id("db"));
+        let mut local = LocalView::default();
+        let id = service_id("db");
         let define = |local: &mut LocalView, port| {
             let definition = ServiceDefinition { port, ..service("db", Vec::new()) };
             upsert_service(local, definition, origin, ExistingChecks::Keep, ScriptPolicy::Never)
@@ -57,7 +58,8 @@ fn unchanged_definition_keeps_its_allocation() {
     let before = local.clone();
     upsert_service(&mut local, web(), DefinitionSource::Http, ExistingChecks::Keep, policy)
         .unwrap();
-    let (id, check_id) = (service_id("web"), check_id("w"));
+    let id = service_id("web");
+    let check_id = check_id("w");
     assert!(Arc::ptr_eq(&before.services[&id].definition, &local.services[&id].definition));
     assert!(Arc::ptr_eq(&before.checks[&check_id], &local.checks[&check_id]));
 }

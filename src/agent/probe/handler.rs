@@ -78,8 +78,8 @@ async fn run_script_handler(args: &[String], index: u64, input: &str) -> Result<
             .env("CONSUL_INDEX", index.to_string())
             .stdin(Stdio::piped()),
     );
-    let (mut running, mut tail) =
-        (started.map_err(to_message)?, OutputTail::new(LOG_FIELD_CHARS_MAX));
+    let mut running = started.map_err(to_message)?;
+    let mut tail = OutputTail::new(LOG_FIELD_CHARS_MAX);
     let stdin = running.take_stdin();
     let feed = async {
         if let Some(mut stdin) = stdin {

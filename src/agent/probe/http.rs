@@ -119,7 +119,8 @@ async fn fetch_following_redirects(
         .ignore_invalid_headers_in_responses(true)
         .max_headers(CHECK_HEADERS_MAX);
     for _ in 0..=CHECK_REDIRECTS_MAX {
-        let (address, message) = (request.address()?, request.to_http_request()?);
+        let address = request.address()?;
+        let message = request.to_http_request()?;
         let tls = request.is_https().then_some(&probe.tls);
         let stream =
             connector.connect(&address, tls, &[]).await.map_err(|error| error.to_string())?;

@@ -172,7 +172,8 @@ const CREDENTIAL_HEADERS: [&str; 5] =
 
 #[test]
 fn credentials_stay_within_the_host_and_its_subdomains() {
-    let (url, first_host) = ("https://a.web.test".parse().unwrap(), "web.test".to_owned());
+    let url = "https://a.web.test".parse().unwrap();
+    let first_host = "web.test".to_owned();
     let (method, headers, body) = Default::default();
     let request = ProbeRequest { method, url, first_host, headers, body };
     for (next, expected) in [

@@ -17,11 +17,13 @@ pub(super) fn make_tolerant(
     stream: Box<dyn ProbeStream>,
     header_names: Vec<String>,
 ) -> Box<dyn ProbeStream> {
-    let ((reader, writer), request_sent) = (tokio::io::split(stream), CancellationToken::new());
+    let (reader, writer) = tokio::io::split(stream);
+    let request_sent = CancellationToken::new();
     let sending = request_sent.clone().cancelled_owned();
     let response = async move {
         sending.await;
-        let (mut reader, mut line) = (BufReader::new(reader), Vec::new());
+        let mut reader = BufReader::new(reader);
+        let mut line = Vec::new();
         (&mut reader).take(STATUS_LINE_BYTES_MAX).read_until(b'\n', &mut line).await?;
         if let [b'H', b'T', b'T', b'P', b'/', _, b'.', _, b' ', status @ ..] = line.as_slice() {
             line = [b"HTTP/1.1 ", status.trim_ascii_start()].concat();
@@ -86,7 +88,8 @@ async fn early_response_waits_for_the_request() {
     use tokio::io::AsyncWriteExt as _;
 
     let server = tokio::io::join(&b"HTTP/2.0  200 OK\n\n"[..], tokio::io::sink());
-    let (mut stream, mut response) = (make_tolerant(Box::new(server), Vec::new()), String::new());
+    let mut stream = make_tolerant(Box::new(server), Vec::new());
+    let mut response = String::new();
     assert!(stream.read_u8().now_or_never().is_none());
     stream.write_all(b"GET").await.unwrap();
     stream.read_to_string(&mut response).await.unwrap();

@@ -197,7 +197,8 @@ impl ProbeClients {
             }
             Probe::Script { args, .. } => script::run(args, time_limit, output_bytes_max).await,
             Probe::Docker { container, args, .. } => {
-                let (check, container) = (id.clone(), container.clone());
+                let check = id.clone();
+                let container = container.clone();
                 let exec = DockerExec { check, container, args: args.clone() };
                 self.docker.run(exec, time_limit, output_bytes_max).await
             }

@@ -133,7 +133,8 @@ impl ProbeResolver {
         if self.running_max <= running.len() {
             return Err(io::Error::other("too many host name lookups are running"));
         }
-        let (resolver, name) = (self.clone(), host.clone());
+        let resolver = self.clone();
+        let name = host.clone();
         thread::Builder::new().name("look-up".to_owned()).spawn(move || {
             let addresses = resolver.inner.lookup(&name);
             if let Some(lookup) = lock(&resolver.running).remove(&name) {

@@ -36,7 +36,8 @@ pub(super) async fn run(
 
 /// Builds the critical result for a program that timed out, including its output so far.
 pub(super) fn build_timeout_result(time_limit: Duration, tail: &OutputTail) -> ProbeResult {
-    let (time_limit, output) = (GoDuration(time_limit), tail.text_with_truncation_message());
+    let time_limit = GoDuration(time_limit);
+    let output = tail.text_with_truncation_message();
     ProbeResult::critical(format!("Timed out ({time_limit}) running check\n\n{output}"))
 }
 

@@ -183,7 +183,8 @@ async fn job_runs_only_if_enabled_and_only_once() {
     client.submit_job(&job);
     client.wait_for_keys("/exit").await;
     let call = RemoteJobEvent { prefix: "_rexec".to_owned(), session: client.session };
-    let (cluster, node) = (&*client.harness.cluster, node("n1"));
+    let cluster = &*client.harness.cluster;
+    let node = node("n1");
     let repeated = JobReporter::new(cluster, &node, &call).fetch_and_acknowledge_job().await;
     assert!(matches!(repeated, Ok(None)), "{repeated:?}");
     client.harness.shutdown().await;

@@ -53,7 +53,8 @@ impl<S: SlotSource> CheckSchedule<S> {
         }
         for (id, since) in self.postponed.iter().filter(|(_, it)| it.after(LATE_DELAY_MIN) <= now) {
             let Some(entry) = self.entries.get(id) else { continue };
-            let (QueueId { lane, source }, longest_delay) = (entry.queue, now.since(*since));
+            let QueueId { lane, source } = entry.queue;
+            let longest_delay = now.since(*since);
             match late.iter_mut().find(|it| (it.lane, it.source) == (lane, source)) {
                 Some(group) => {
                     group.count += 1;
@@ -161,7 +162,8 @@ mod tests {
     fn postponed_check_is_retried_and_late_until_it_runs() {
         let mut schedule =
             CheckSchedule::new(1, CheckConcurrency { scripts_max: 8, sockets_max: 8 });
-        let (id, lane) = (CheckId::new("db").unwrap(), ProbeLane::Socket);
+        let id = CheckId::new("db").unwrap();
+        let lane = ProbeLane::Socket;
         schedule.insert(
             &id,
             Duration::from_secs(3_600),

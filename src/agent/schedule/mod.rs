@@ -142,7 +142,8 @@ impl<S: SlotSource> CheckSchedule<S> {
 
     fn set_due(&mut self, id: &CheckId, due: Now) {
         let Some(entry) = self.entries.get_mut(id) else { return };
-        let (before, queue) = (std::mem::replace(&mut entry.due, due), entry.queue);
+        let before = std::mem::replace(&mut entry.due, due);
+        let queue = entry.queue;
         let queue = &mut self.queue_mut(queue).due;
         queue.remove(&(before, id.clone()));
         queue.insert((due, id.clone()));
@@ -153,7 +154,8 @@ impl<S: SlotSource> CheckSchedule<S> {
         let Some(entry) = self.entries.get_mut(id).filter(|it| it.queue.source != source) else {
             return;
         };
-        let (before, key) = (entry.queue, (entry.due, id.clone()));
+        let before = entry.queue;
+        let key = (entry.due, id.clone());
         entry.queue.source = source;
         self.queue_mut(before).due.remove(&key);
         self.queue_mut(QueueId { source, ..before }).due.insert(key);
@@ -184,7 +186,8 @@ impl<S: SlotSource> CheckSchedule<S> {
             } else {
                 next_aligned_run_time(entry.phase, entry.interval, now)
             };
-            let (next, queue) = ((entry.due, id.clone()), entry.queue);
+            let next = (entry.due, id.clone());
+            let queue = entry.queue;
             self.queue_mut(queue).due.insert(next);
             if self.running.contains_key(&id) {
                 continue;

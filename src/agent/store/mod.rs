@@ -197,7 +197,8 @@ impl AgentStore {
         let mut writes = Vec::new();
         for (id, old, new) in diff_maps(&before.services, &after.services) {
             let is_persisted = |service: &&LocalService| service.origin == DefinitionSource::Http;
-            let (old, new) = (old.filter(is_persisted), new.filter(is_persisted));
+            let old = old.filter(is_persisted);
+            let new = new.filter(is_persisted);
             if let Some(new) = new
                 && old.is_none_or(|old| !Arc::ptr_eq(&old.definition, &new.definition))
             {
@@ -210,7 +211,8 @@ impl AgentStore {
         }
         for (id, old, new) in diff_maps(&before.checks, &after.checks) {
             let is_persisted = |check: &&Arc<LocalCheck>| check.origin == DefinitionSource::Http;
-            let (old, new) = (old.filter(is_persisted), new.filter(is_persisted));
+            let old = old.filter(is_persisted);
+            let new = new.filter(is_persisted);
             if let Some(new) = new
                 && old.is_none_or(|old| !Arc::ptr_eq(&old.definition, &new.definition))
             {

@@ -48,7 +48,8 @@ impl FieldMask {
         candidates: &[Principal],
         command: Command,
     ) -> Result<Reply, ProposeError> {
-        let (proposer, reader) = (&*self.proposer, &self.reader);
+        let proposer = &*self.proposer;
+        let reader = &self.reader;
         let propose = |it| proposer.propose_until_allowed(author.clone(), candidates, it);
         let mut registration = match command {
             Command::Register(it) if it.versioned_fields().next().is_some() => it,

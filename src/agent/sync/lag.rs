@@ -53,11 +53,13 @@ impl LagMonitor {
         let AgentOptions { node, node_info, .. } = &*self.options;
         let mut entry_change = self.reader.register_waiter(vec![Topic::Node(node.clone())]);
         let mut compared: Option<(Arc<LocalView>, Option<Arc<NodeEntry>>)> = None;
-        let (mut first_seen, mut leader_since) = (BTreeMap::<Difference, Instant>::new(), None);
+        let mut first_seen = BTreeMap::<Difference, Instant>::new();
+        let mut leader_since = None;
         loop {
             self.generation.mark_unchanged();
-            let (local, view, now) =
-                (self.local.load_full(), self.reader.load_full(), Instant::now());
+            let local = self.local.load_full();
+            let view = self.reader.load_full();
+            let now = Instant::now();
             let entry = view.node(node.folded()).cloned();
             let is_unchanged = compared.take().is_some_and(|(old_local, old_entry)| {
                 old_entry.as_ref().map(Arc::as_ptr) == entry.as_ref().map(Arc::as_ptr)

@@ -40,7 +40,8 @@ pub(super) fn take_graces<'a>(
     checks: impl Iterator<Item = &'a mut CheckRegistration>,
     entry: Option<&NodeEntry>,
 ) -> BTreeSet<ServiceId> {
-    let (mut starting, mut failed) = (BTreeSet::new(), BTreeSet::new());
+    let mut starting = BTreeSet::new();
+    let mut failed = BTreeSet::new();
     for check in checks.filter(|it| it.status == Critical && !is_maintenance_id(it.id.as_str())) {
         let affected = if check.grace.take().is_some() { &mut starting } else { &mut failed };
         match &check.service_id {

@@ -270,7 +270,8 @@ pub(crate) fn plan_sync(
         diff.node_registration =
             Some(build_register_command(desired, Some(node_info), None, Vec::new()));
     }
-    let (services, moved) = (scope.services.iter(), scope.moved_services(desired.local));
+    let services = scope.services.iter();
+    let moved = scope.moved_services(desired.local);
     let mut checks =
         collect_differing_checks(entry, desired, scope, &moved, &mut diff.deferred_outputs);
     for (id, local) in services.filter_map(|id| desired.local.services.get_key_value(id)) {

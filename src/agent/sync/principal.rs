@@ -191,7 +191,8 @@ impl PrincipalSelector<'_> {
             // Only a withdrawal and the check of an ending maintenance have no local definition.
             return registration.checks.first().and_then(|_| maintenance_token());
         };
-        let (check_token, probe) = (|| to_principal(&check.token), &check.probe);
+        let check_token = || to_principal(&check.token);
+        let probe = &check.probe;
         if registration.service.is_some() {
             // Any caller may have replaced the service, while its checks kept their owner's token.
             if self.tokens.depends_on_server_acls() && self.registers_api_definition(command) {

@@ -129,7 +129,8 @@ impl CatalogSyncer {
     /// Removes the catalog entries that keep the commands of `plan` from being authorized. Returns
     /// whether it removed any.
     pub(super) async fn remove_displaced_entries(&self, plan: &SyncPlan) -> bool {
-        let (selector, mut is_removed) = (self.principal_selector(), false);
+        let selector = self.principal_selector();
+        let mut is_removed = false;
         for command in plan.commands.iter().chain(&plan.final_commands) {
             for removal in selector.plan_displacements(command).await {
                 is_removed |= self.propose_and_log_command(removal).await == SyncOutcome::InSync;
@@ -139,7 +140,8 @@ impl CatalogSyncer {
     }
 
     fn principal_selector(&self) -> PrincipalSelector<'_> {
-        let (local, view) = (self.local.load_full(), self.reader.load_full());
+        let local = self.local.load_full();
+        let view = self.reader.load_full();
         PrincipalSelector { tokens: &*self.tokens, removed: &self.removed_tokens, local, view }
     }
 

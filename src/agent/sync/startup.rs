@@ -39,7 +39,8 @@ impl GracePlanner<'_> {
     }
 
     fn grace(&self, check: &CheckRegistration) -> Option<Duration> {
-        let (own, owner) = (self.local.checks.get(&check.id)?, check.service_id.as_ref());
+        let own = self.local.checks.get(&check.id)?;
+        let owner = check.service_id.as_ref();
         if check.status != Critical
             || check.mirrors_maintenance
             || is_maintenance_id(check.id.as_str())

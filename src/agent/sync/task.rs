@@ -124,7 +124,8 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
     let mut entry = syncer.reader.register_waiter(vec![Topic::Node(syncer.options.node.clone())]);
     let mut token_change = syncer.tokens.watch_agent_tokens();
     loop {
-        let (mut is_restored, mut is_upgraded) = (false, false);
+        let mut is_restored = false;
+        let mut is_upgraded = false;
         // Each incremental sync postpones the timer, so dropped fields need their own deadline.
         let retry_at = syncer.field_mask.retry_at();
         let full_at = retry_at.map_or(timer.next_deadline(), |at| at.min(timer.next_deadline()));
@@ -233,8 +234,8 @@ impl CatalogSyncer {
         }
         lock(&self.refused_items).clear();
         let is_switching = self.proposer.is_view_from_previous_cluster();
-        let (mut outcome, is_node_written) =
-            (SyncOutcome::InSync, plan.node_registration.is_some());
+        let mut outcome = SyncOutcome::InSync;
+        let is_node_written = plan.node_registration.is_some();
         if !self.proposer.leader_contact().has_leader && !is_switching {
             // Even an empty plan proves nothing: the view may have been loaded from disk, or may
             // lack a write that is still to be committed.
@@ -307,7 +308,8 @@ impl CatalogSyncer {
     /// just refused. Most changes to the entry need none, because they are this agent's own writes
     /// or concern the leader's `serfHealth` check.
     fn needs_repair(&mut self) -> bool {
-        let (entry, local) = (self.load_entry(), self.local.load());
+        let entry = self.load_entry();
+        let local = self.local.load();
         let scope = self.select_scope(entry.as_ref(), &local, SyncExtent::Incremental);
         let mut plan = self.plan_for_scope(entry.as_ref(), &local, &BTreeSet::new(), &scope);
         if let Some((entry, before)) = entry.zip(self.baseline.as_ref()) {
@@ -336,7 +338,8 @@ impl CatalogSyncer {
         extent: SyncExtent,
     ) -> (SyncPlan, SyncScope) {
         let revision = self.reader.load().node_revision(self.options.node.folded());
-        let (entry, local) = (self.load_entry(), LocalView::clone(&self.local.load()));
+        let entry = self.load_entry();
+        let local = LocalView::clone(&self.local.load());
         if let Some(before) = &self.baseline {
             lock(&self.log).set_previous_view(&before.local);
         }
@@ -346,7 +349,8 @@ impl CatalogSyncer {
         let mut scope = self.select_scope(entry.as_ref(), &local, extent);
         scope.extend(SyncScope::from_checks(due));
         let mut plan = self.plan_for_scope(entry.as_ref(), &local, due, &scope);
-        let (before, now) = (self.baseline.take(), self.clock.now());
+        let before = self.baseline.take();
+        let now = self.clock.now();
         GracePlanner {
             entry: entry.as_deref(),
             local: &local,
@@ -433,8 +437,9 @@ impl CatalogSyncer {
 
     /// Returns whether the agent task's channel has accepted the action.
     fn send_to_agent(&self, action: AgentAction) -> bool {
-        let (acl, author, (done, _)) =
-            (Authorizer::allow_all(), Author::default(), oneshot::channel());
+        let acl = Authorizer::allow_all();
+        let author = Author::default();
+        let (done, _) = oneshot::channel();
         let request = ActionRequest { action, acl, author, done };
         self.requests.upgrade().is_some_and(|requests| requests.try_send(request).is_ok())
     }

@@ -86,7 +86,8 @@ fn format_command(command: &Command) -> String {
 fn check(before: &LocalView, after: &LocalView, expected: &Expect) {
     let mut catalog = Catalog::default();
     for local in [before, after] {
-        let (node, node_info) = (node("n1"), node_info());
+        let node = node("n1");
+        let node_info = node_info();
         let outputs_due = BTreeSet::new();
         let desired =
             DesiredState { node: &node, node_info: &node_info, local, outputs_due: &outputs_due };
@@ -221,7 +222,8 @@ fn leader_owned_entries_are_not_removed() {
     let meta = Arc::new([("raft_version".to_owned(), "3".to_owned())].into());
     let leaders = ServiceDefinition { meta, ..service("consul", Vec::new()) };
     let consul = local_view(vec![leaders, service("x", Vec::new())], Vec::new());
-    let (name, node_info) = (node("n1"), node_info());
+    let name = node("n1");
+    let node_info = node_info();
     let outputs_due = BTreeSet::new();
     let by_leader = DesiredState {
         node: &name,
@@ -263,7 +265,8 @@ fn leader_owned_entries_are_not_removed() {
 fn changed_node_info_is_synced_first() {
     let local = local_view(vec![service("web", Vec::new())], Vec::new());
     let mut catalog = Catalog::default();
-    let (name, node_info) = (node("n1"), node_info());
+    let name = node("n1");
+    let node_info = node_info();
     let outputs_due = BTreeSet::new();
     let by_agent = DesiredState {
         node: &name,
@@ -293,7 +296,8 @@ fn tag_override_preserves_catalog_tags() {
         ..service("web", Vec::new())
     };
     let mut catalog = Catalog::default();
-    let (name, node_info) = (node("n1"), node_info());
+    let name = node("n1");
+    let node_info = node_info();
     let outputs_due = BTreeSet::new();
     let local = local_view(vec![overridable(80)], Vec::new());
     let by_agent = DesiredState {
@@ -338,7 +342,8 @@ fn tag_override_preserves_catalog_tags() {
 /// Makes a random change to the local view or the catalog. The change is often a no-op.
 fn mutate_randomly(local: &mut LocalView, catalog: &mut Catalog, rng: &mut fastrand::Rng) {
     let id = rng.choice(["a", "b", "c"]).unwrap();
-    let (check_id, node) = (check_id(&format!("{id}1")), node("n1"));
+    let check_id = check_id(&format!("{id}1"));
+    let node = node("n1");
     let foreign = |target| Command::Deregister(Deregistration { node: node.clone(), target });
     match rng.u8(..6) {
         0 => {
@@ -368,10 +373,13 @@ fn mutate_randomly(local: &mut LocalView, catalog: &mut Catalog, rng: &mut fastr
 
 #[test]
 fn incremental_sync_equals_full_sync() {
-    let (node, node_info, due) = (node("n1"), node_info(), BTreeSet::new());
+    let node = node("n1");
+    let node_info = node_info();
+    let due = BTreeSet::new();
     for seed in 0..200 {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let (mut local, mut catalog) = (LocalView::default(), Catalog::default());
+        let mut local = LocalView::default();
+        let mut catalog = Catalog::default();
         let mut before: Option<(Arc<NodeEntry>, LocalView, SyncScope)> = None;
         let mut outputs = BTreeSet::new();
         for step in 0..30 {
@@ -418,7 +426,9 @@ fn incremental_sync_equals_full_sync() {
 fn incremental_scope_contains_only_changes() {
     let mut local =
         local_view(Vec::new(), (0..5_000).map(|n| ttl_check(&format!("c{n}"), 1)).collect());
-    let (node, node_info, due) = (node("n1"), node_info(), BTreeSet::new());
+    let node = node("n1");
+    let node_info = node_info();
+    let due = BTreeSet::new();
     let desired =
         DesiredState { node: &node, node_info: &node_info, local: &local, outputs_due: &due };
     let mut catalog = Catalog::default();

@@ -56,7 +56,8 @@ pub(super) fn plan_withdrawals(
         }
     }
     let needed = withdrawals.into_iter().filter_map(|(service, (cause, check))| {
-        let (node, id) = (entry.node.name.clone(), check.id.clone());
+        let node = entry.node.name.clone();
+        let id = check.id.clone();
         let stored = entry.checks.get(&id);
         let is_taken = local.checks.contains_key(&id)
             || stored.is_some_and(|it| {

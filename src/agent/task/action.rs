@@ -127,10 +127,8 @@ impl AgentTask {
                 after.moved_node_info = Some(node_info);
                 for service in services {
                     // Unlike a reload, this brings back nothing that has been deregistered.
-                    let (service, origin) = (
-                        ServiceDefinition { checks: Vec::new(), ..service },
-                        DefinitionSource::File,
-                    );
+                    let service = ServiceDefinition { checks: Vec::new(), ..service };
+                    let origin = DefinitionSource::File;
                     if after.services.get(&service.id).is_some_and(|it| it.origin == origin) {
                         local::upsert_service(
                             &mut after,

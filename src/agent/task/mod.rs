@@ -173,8 +173,8 @@ impl AgentTask {
     ) -> Result<Self, AgentError> {
         let (mut store, persisted) = AgentStore::open(options.data_dir.as_deref())?;
         let states = persisted.check_states.clone();
-        let (mut containers, container_token) =
-            (options.containers.clone(), files.container_token.clone());
+        let mut containers = options.containers.clone();
+        let container_token = files.container_token.clone();
         let list = containers.latest();
         let mut view = restore_local_view(files, &list, persisted, &options, &reader.load())?;
         // Apply the containers again, because their current state replaces the restored one.
@@ -240,7 +240,8 @@ impl AgentTask {
         let (sender, mut finished) = mpsc::channel(PROBES_RUNNING_MAX);
         let mut batch = Vec::new();
         let mut is_open = true;
-        let (problems, local) = (self.options.problems.clone(), Arc::clone(&self.published));
+        let problems = self.options.problems.clone();
+        let local = Arc::clone(&self.published);
         let stalls = StallReporter { problems, local };
         loop {
             self.spawn_due_check_runs(&sender, stop);
@@ -249,7 +250,8 @@ impl AgentTask {
                 &self.options.problems,
                 self.clock.now(),
             );
-            let (next, next_run) = (self.next_deadline(), self.tracker.schedule().next_deadline());
+            let next = self.next_deadline();
+            let next_run = self.tracker.schedule().next_deadline();
             tokio::select! {
                 biased;
                 // Poll probe results before API requests: the check schedule bounds the rate of
@@ -376,8 +378,9 @@ impl AgentTask {
         }
         self.states_due = None;
         let Some(path) = self.store.check_states_path() else { return };
-        let (local, expiries, runs) =
-            (self.local.clone(), self.ttl_expiry_times(), self.last_runs());
+        let local = self.local.clone();
+        let expiries = self.ttl_expiry_times();
+        let runs = self.last_runs();
         self.states_write = Some(self.tasks.spawn(in_current_sim_process(async move {
             let result = store::write_check_states(path, local, expiries, runs).await;
             if let Err(error) = &result {

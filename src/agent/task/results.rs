@@ -127,7 +127,8 @@ impl AgentTask {
     /// Resumes TTL checks after a restart. A check that expired while the agent was down starts as
     /// critical, because the application that updates it may have exited.
     pub(super) fn resume_ttl_checks(&mut self, states: &BTreeMap<CheckId, PersistedCheckState>) {
-        let (now, wall) = (self.clock.now(), wall_time());
+        let now = self.clock.now();
+        let wall = wall_time();
         for (id, state) in states {
             let Some(check) = self.local.checks.get(id) else { continue };
             match state.until {
@@ -151,7 +152,8 @@ impl AgentTask {
 
     /// Returns the wall-clock expiry time of each unexpired TTL check, for persisting.
     pub(super) fn ttl_expiry_times(&self) -> BTreeMap<CheckId, Now> {
-        let (now, wall) = (self.clock.now(), wall_time());
+        let now = self.clock.now();
+        let wall = wall_time();
         let deadlines = self.tracker.ttl_deadlines();
         deadlines.map(|(at, id)| (id.clone(), wall.after(at.since(now)))).collect()
     }
@@ -224,7 +226,8 @@ impl AgentTask {
         match target {
             PublishTo::Readers => None,
             PublishTo::Catalog => {
-                let (node, now) = (&self.options.node, wall_time());
+                let node = &self.options.node;
+                let now = wall_time();
                 self.history.extend(history::build_status_change_entries(
                     node,
                     &before,

@@ -42,9 +42,11 @@ impl AgentTask {
         &mut self,
         states: &BTreeMap<CheckId, PersistedCheckState>,
     ) {
-        let (guards, wall) = (find_primary_guards(&self.local), wall_time());
+        let guards = find_primary_guards(&self.local);
+        let wall = wall_time();
         for (id, check) in &self.local.checks.clone() {
-            let (definition, mut life) = (&check.definition, check.life);
+            let definition = &check.definition;
+            let mut life = check.life;
             let is_periodic = definition.probe.timing().is_some();
             life.is_booting = is_periodic || definition.probe.ttl().is_some();
             local::set_lifecycle(&mut self.local, id, life);
@@ -89,7 +91,8 @@ impl AgentTask {
     pub(super) fn last_runs(&self) -> BTreeMap<CheckId, PersistedRun> {
         let runs = self.tracker.last_results().filter_map(|(id, at, streak)| {
             let check = self.local.checks.get(id)?;
-            let (phase, owner) = (check.life.phase, check.definition.service_id.as_ref());
+            let phase = check.life.phase;
+            let owner = check.definition.service_id.as_ref();
             let is_returning =
                 phase == Phase::Returning || (check.is_retrying() && check.has_passed_before);
             let at = match phase {
@@ -122,7 +125,8 @@ impl AgentTask {
 
     /// Starts the checks whose definition differs from `before`, or whose maintenance has ended.
     pub(super) fn start_changed_checks(&mut self, before: &LocalView) {
-        let (after, now) = (self.local.clone(), self.clock.now());
+        let after = self.local.clone();
+        let now = self.clock.now();
         self.record_new_addresses(before, now);
         // These take a scan of all definitions, which the registration of an instance must not.
         let guards = LazyCell::new(|| find_primary_guards(&after));
@@ -140,9 +144,11 @@ impl AgentTask {
             if old.is_some_and(|old| Arc::ptr_eq(old, new)) || !is_evaluated_by_agent(new) {
                 continue;
             }
-            let (owner, id) = (&new.service_id, new.service_id.as_ref());
+            let owner = &new.service_id;
+            let id = new.service_id.as_ref();
             let recent = id.and_then(|id| self.new_addresses.get(id)).filter(|it| now < it.until);
-            let (is_young, has_moved) = (recent.is_some(), recent.is_some_and(|it| it.is_move));
+            let is_young = recent.is_some();
+            let has_moved = recent.is_some_and(|it| it.is_move);
             let event = match old {
                 Some(_) if is_healthy_move(before, &after, new) => StartEvent::MovedWhileHealthy,
                 _ if has_moved && old.is_none_or(|it| it.probe != new.probe) => StartEvent::Moved,
@@ -163,7 +169,8 @@ impl AgentTask {
     fn record_new_addresses(&mut self, before: &LocalView, now: Now) {
         for (id, old, new) in diff_maps(&before.services, &self.local.services) {
             if new.is_some_and(|new| old.is_none_or(|old| old.endpoint() != new.endpoint())) {
-                let (until, is_move) = (now.after(ESTABLISHED_AFTER), old.is_some());
+                let until = now.after(ESTABLISHED_AFTER);
+                let is_move = old.is_some();
                 self.new_addresses.insert(id.clone(), NewAddress { until, is_move });
             }
         }

@@ -45,8 +45,8 @@ impl StatusThreshold {
 
     /// Continues from the stored status of a check that another server may have run until now.
     pub(crate) fn resume(settings: &ExternalCheckSettings, check: &Check) -> Self {
-        let (success, critical) =
-            (settings.success_before_passing, settings.failures_before_critical);
+        let success = settings.success_before_passing;
+        let critical = settings.failures_before_critical;
         let streak = match check.status {
             HealthStatus::Passing | HealthStatus::Warning => ResultStreak::Successes(success),
             HealthStatus::Critical if check.has_passed() => ResultStreak::Failures(critical),

@@ -54,7 +54,8 @@ fn parse_query(api: &Api, call: &ApiCall) -> Result<AuditQuery, ApiError> {
 
 /// An empty result would suggest that a leaked token has done nothing.
 async fn reject_secret(api: &Api, text: &str) -> Result<(), ApiError> {
-    let (tokens, principal) = (&api.services.tokens, Principal::from_secret(Some(text)));
+    let tokens = &api.services.tokens;
+    let principal = Principal::from_secret(Some(text));
     if let Some(lookup) = tokens.fetch_token(&principal) {
         // An unknown token has no accessor ID.
         let _ = lookup.await;

@@ -34,7 +34,8 @@ pub(crate) fn routes() -> Routes {
 /// Lists the WAN coordinates of the servers in all datacenters. A server without measurements is
 /// placed at the origin.
 async fn list_wan_coordinates(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let (areas, origin) = (api.datacenters(), Coordinate::origin());
+    let areas = api.datacenters();
+    let origin = Coordinate::origin();
     let items = areas.iter().map(|area| {
         let datacenter = area.datacenter.folded();
         let servers = area.servers.iter().map(|(name, coordinate)| {

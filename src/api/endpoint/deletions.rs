@@ -35,7 +35,8 @@ pub(super) struct TreeDeletion {
 impl TreeDeletion {
     /// Counts the keys in this server's catalog. Returns `None` if nothing would be deleted.
     pub(super) fn prepare(api: &Api, call: &ApiCall, prefix: &KvPrefix) -> Option<Self> {
-        let (view, prefix) = (api.services.reader.load_full(), prefix.as_bytes());
+        let view = api.services.reader.load_full();
+        let prefix = prefix.as_bytes();
         let is_allowed = call.acl.clone().without_missing_rule_log().can_write_key_prefix(prefix);
         if !is_allowed || view.kv_pairs_with_prefix(prefix).next().is_none() {
             return None;

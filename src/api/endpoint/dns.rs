@@ -92,7 +92,8 @@ fn annotate_lost_addresses(reports: &[AgentReport], explanation: &mut DnsExplana
 /// Points out the instances that their Kubernetes cluster does not confirm, or whose latest change
 /// the catalog lacks. Only servers know them; a client agent answers from its own newer state.
 fn annotate_unconfirmed(api: &Api, reports: &[AgentReport], explanation: &mut DnsExplanation) {
-    let (backend, view) = (&api.services.backend, api.services.reader.load());
+    let backend = &api.services.backend;
+    let view = api.services.reader.load();
     let settings = backend.dns_settings();
     let is_client = api.services.relay.is_some();
     let finder = CaveatFinder::new(&view, &settings, reports, &**backend);
@@ -117,7 +118,8 @@ async fn annotate_check_failure_counts(api: &Api, explanation: &mut DnsExplanati
         return;
     }
     let backend = &api.services.backend;
-    let ((history, _), now) = (backend.collect_change_history().await, backend.now());
+    let (history, _) = backend.collect_change_history().await;
+    let now = backend.now();
     let mut counts: HashMap<_, usize> = HashMap::new();
     for entry in history
         .entries

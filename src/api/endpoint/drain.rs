@@ -56,7 +56,8 @@ pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response
 /// server knows that if it has refused the write, or has been unreachable.
 fn has_unstored_move(api: &Api, call: &ApiCall) -> Result<bool, ApiError> {
     let target = parse_target(call, call.origin_agent_node(&api.options))?;
-    let (local, view) = (api.services.agent.local(), api.services.reader.load());
+    let local = api.services.agent.local();
+    let view = api.services.reader.load();
     let node = &api.options.node;
     let mut stored = view.node(node.folded()).into_iter().flat_map(|it| it.services.values());
     Ok(stored.any(|it| is_in_target(&target, node, it) && local.has_moved_from(it)))
@@ -87,7 +88,8 @@ async fn build_drain_report(
         call.acl.require_maintenance(&target, service)?;
     }
     let is_drained = |it: &Instance| is_in_target(&target, &it.node.name, &it.service);
-    let (acl, only_passing) = (&Authorizer::allow_all(), call.is_only_passing(settings));
+    let acl = &Authorizer::allow_all();
+    let only_passing = call.is_only_passing(settings);
     let policy = call.selection_policy(settings);
     let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
     let mut report = DrainReport { is_out: true, ..DrainReport::default() };
@@ -134,8 +136,8 @@ fn is_last_drained(
     if all().any(is_healthy) {
         return !remaining().any(is_healthy);
     }
-    let (before, after) =
-        (Selection::new(service, criteria), Selection::among(&service.name, remaining(), criteria));
+    let before = Selection::new(service, criteria);
+    let after = Selection::among(&service.name, remaining(), criteria);
     before.failing_open.is_some() && after.failing_open.is_none()
 }
 

@@ -29,7 +29,8 @@ pub(super) async fn list_services_failing_open(
     {
         return forward_dns_api_request(&api, &call, servers).await;
     }
-    let (acl, only_passing) = (&Authorizer::allow_all(), call.is_only_passing(&settings));
+    let acl = &Authorizer::allow_all();
+    let only_passing = call.is_only_passing(&settings);
     let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
     let respond = || {
         let view = api.services.reader.load();
@@ -61,7 +62,8 @@ fn names_failing_open(
         if let Some(FailOpenCounts { healthy, instances }) = selection.failing_open
             && !is_covered
         {
-            let (service, tag) = (service.name.as_str().to_owned(), tag.map(str::to_owned));
+            let service = service.name.as_str().to_owned();
+            let tag = tag.map(str::to_owned);
             reports.push(FailOpenReport { service, tag, port_name, healthy, instances });
         }
     }

@@ -57,7 +57,8 @@ async fn get_kv(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.parse_read_options(&api.options)?;
     let topics = vec![Topic::Key(key)];
     let (view, index) = read_view(&api, options, topics, |view| view.key_revision(&path)).await?;
-    let (mut headers, entry) = (index.index_and_leader_headers(&call), view.kv_pair(&path));
+    let mut headers = index.index_and_leader_headers(&call);
+    let entry = view.kv_pair(&path);
     headers.extend(repeatable_header(&call, entry.into_iter()));
     let Some(entry) = entry else { return Ok(not_found_response(headers)) };
     if call.params.has("raw") {

@@ -103,7 +103,8 @@ async fn start_maintenance(api: Api, call: ApiCall) -> Result<Response, ApiError
         duration.ok_or_else(|| ApiError::invalid("?for must be a positive duration, such as 2h"))
     });
     let accessor = api.services.tokens.token_accessor(&call.principal);
-    let (duration, keeps_later_end) = (duration.transpose()?, accessor.is_some());
+    let duration = duration.transpose()?;
+    let keeps_later_end = accessor.is_some();
     let accepts_departed = api.services.reader.load().service_awaiting(&target).is_some();
     let start =
         MaintenanceStart { target, reason, accessor, duration, keeps_later_end, accepts_departed };

@@ -57,8 +57,8 @@ async fn get_metrics(api: Api, call: SharedCall) -> Result<Response, ApiError> {
 /// loses its permission, or the agent shuts down.
 async fn stream_metrics(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
-    let (intervals, stop) =
-        (api.services.backend.watch_metrics_intervals(), api.services.stop.clone());
+    let intervals = api.services.backend.watch_metrics_intervals();
+    let stop = api.services.stop.clone();
     let intervals = stream::unfold(intervals, async |mut intervals| {
         intervals.changed().await.ok().map(|()| ((), intervals))
     });

@@ -24,7 +24,8 @@ pub(crate) fn routes() -> Routes {
 
 async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
-    let (service, backend) = (parse_service(&call)?, &api.services.backend);
+    let service = parse_service(&call)?;
+    let backend = &api.services.backend;
     if let Some(name) = &service {
         call.acl.can_read_service(name).or_deny("service:read", name.as_str())?;
     }

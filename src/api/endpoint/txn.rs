@@ -39,7 +39,8 @@ async fn execute_txn(api: Api, call: ApiCall, body: Body) -> Result<Response, Ap
     let options = call.parse_read_options(&api.options)?;
     let body = read_transaction_body(body, api.options.txn_bytes_max).await?;
     let mut failures = Vec::new();
-    let (mut op_indexes, mut operations) = (Vec::new(), Vec::new());
+    let mut op_indexes = Vec::new();
+    let mut operations = Vec::new();
     let parsed = parse_txn_ops(&body, &api.options, &api.services.reader.load())?;
     for ParsedTxnOp { position: op_index, operation } in parsed {
         match operation {

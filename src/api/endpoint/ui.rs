@@ -54,7 +54,8 @@ async fn get_overview(api: Api, call: SharedCall) -> Result<Response, ApiError> 
     let per_kind = call.params.non_empty_value("per-kind").map(parse_number).transpose()?;
     let per_kind = per_kind.map(|count| usize::try_from(count).unwrap_or(usize::MAX));
     respond_from_catalog(&api, &call, TopicScope::Summary, |view| {
-        let (backend, cluster) = (&*api.services.backend, api.services.proposer.cluster_status());
+        let backend = &*api.services.backend;
+        let cluster = api.services.proposer.cluster_status();
         let ClusterSummary { facts, lost, mut overview } =
             ClusterSummary::collect(backend, &cluster, &api.options.node, view, &call.acl);
         let settings = backend.dns_settings();
@@ -252,7 +253,8 @@ fn build_evaluator<'a>(
     call: &'a ReadInputs,
     settings: &'a DnsSettings,
 ) -> HealthEvaluator<'a> {
-    let (backend, policy) = (&*api.services.backend, call.selection_policy(settings));
+    let backend = &*api.services.backend;
+    let policy = call.selection_policy(settings);
     HealthEvaluator::new(policy, call.is_only_passing(settings), backend, backend.now())
 }
 

@@ -74,13 +74,15 @@ pub(crate) fn parse_coordinate_update(body: &[u8]) -> Result<(String, Coordinate
     let root = JsonObject::from_value(&value, "CoordinateUpdateRequest")?;
     let root = root.reject_unknown_fields(&["Datacenter", "Node", "Segment", "Coord", "Token"])?;
     let datacenter = root.get_str("Datacenter")?.to_owned();
-    let (node, segment) = (root.get_str("Node")?, root.get_str("Segment")?);
+    let node = root.get_str("Node")?;
+    let segment = root.get_str("Segment")?;
     let coordinate = match root.get_object("Coord", "Coordinate")? {
         Some(object) => object.reject_unknown_fields(&["Vec", "Error", "Adjustment", "Height"])?,
         None => return Err(ApiError::invalid("Must provide coordinate")),
     };
     let vec = coordinate.get_f64_list("Vec")?;
-    let (error, adjustment) = (coordinate.get_f64("Error")?, coordinate.get_f64("Adjustment")?);
+    let error = coordinate.get_f64("Error")?;
+    let adjustment = coordinate.get_f64("Adjustment")?;
     let height = coordinate.get_f64("Height")?;
     if node.is_empty() {
         return Err(ApiError::invalid("Must provide node"));

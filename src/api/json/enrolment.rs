@@ -51,7 +51,8 @@ pub(crate) fn read_join_token(
     if ttl < JOIN_TOKEN_TTL_MIN {
         return Err(invalid(&format!("TTL must be at least {}", GoDuration(JOIN_TOKEN_TTL_MIN))));
     }
-    let (is_server, services) = (object.get_bool("Server")?, object.get_str_list("Services")?);
+    let is_server = object.get_bool("Server")?;
+    let services = object.get_str_list("Services")?;
     if is_server && !services.is_empty() {
         return Err(invalid("Services cannot restrict a server, which holds the whole catalog"));
     }

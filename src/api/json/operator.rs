@@ -186,7 +186,8 @@ impl AutopilotStateJson {
                 (false, true) => "voter",
                 (false, false) => "non-voter",
             };
-            let (node_status, node_type) = (server.serf_status, "voter");
+            let node_status = server.serf_status;
+            let node_type = "voter";
             (server.id.clone(), ServerStateJson { health: server, node_status, status, node_type })
         });
         Self {

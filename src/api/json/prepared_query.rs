@@ -239,7 +239,8 @@ impl<'a> PreparedQueryJson<'a> {
     /// caller has `acl:write`.
     pub(crate) fn new(query: &'a PreparedQuery, call: &ReadInputs) -> Self {
         let is_hidden = !query.token.is_empty() && !call.acl.can_write_acl();
-        let (template, service) = (&query.template, &query.service);
+        let template = &query.template;
+        let service = &query.service;
         let failover = &service.failover;
         let target = |target: &'a FailoverTarget| FailoverTargetJson {
             peer: &target.peer,

@@ -85,7 +85,8 @@ pub(crate) fn parse_deregistration(body: &[u8]) -> Result<DatacenterCommand, Api
     let root = JsonObject::from_value(&value, "DeregisterRequest")?
         .reject_unknown_fields(DEREGISTER_KEYS)?;
     let node = parse_node_name(&root)?;
-    let (service_id, check_id) = (root.get_str("ServiceID")?, root.get_str("CheckID")?);
+    let service_id = root.get_str("ServiceID")?;
+    let check_id = root.get_str("CheckID")?;
     let target = if !service_id.is_empty() {
         DeregistrationTarget::Service(map_err_to_invalid_input(
             ServiceId::new(service_id),
@@ -167,7 +168,8 @@ fn validate_node_id(id: &str) -> Result<(), ApiError> {
 /// # Errors
 /// Returns the same errors as [`parse_registration`].
 pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<Service, ApiError> {
-    let (id, service) = (object.get_str("ID")?, object.get_str("Service")?);
+    let id = object.get_str("ID")?;
+    let service = object.get_str("Service")?;
     if service.is_empty() {
         return Err(ApiError::refused("Must provide service name with ID"));
     }
@@ -263,7 +265,8 @@ fn parse_named_ports(service: &JsonObject<'_>, service_port: u16) -> Result<Name
 /// Parses the `Locality` field of a node or a service.
 fn parse_locality(parent: &JsonObject<'_>) -> Result<Option<Arc<Locality>>, ApiError> {
     let Some(object) = parent.get_object("Locality", "Locality")? else { return Ok(None) };
-    let (region, zone) = (object.get_str("Region")?, object.get_str("Zone")?);
+    let region = object.get_str("Region")?;
+    let zone = object.get_str("Zone")?;
     // A zone without a region is ignored, because versions before 0.4.0 accept it.
     let locality = Locality::new(region, if region.is_empty() { "" } else { zone });
     map_err_to_invalid_input(locality, "Locality")
@@ -295,7 +298,8 @@ pub(crate) fn parse_check(
         let text = format!("check node {check_node:?} does not match node {:?}", node.as_str());
         return Err(ApiError::Refused(text));
     }
-    let (id, check_name) = (object.get_str("CheckID")?, object.get_str("Name")?);
+    let id = object.get_str("CheckID")?;
+    let check_name = object.get_str("Name")?;
     let id = if id.is_empty() { check_name } else { id };
     if id.is_empty() {
         let text = "failed inserting check: a check needs a `CheckID` or a `Name`";

@@ -283,7 +283,8 @@ pub(crate) struct CatalogServiceJson<'a> {
 
 impl<'a> CatalogServiceJson<'a> {
     pub(crate) fn new(instance: &'a Instance, datacenter: &'a str) -> Self {
-        let (node, service) = (&instance.node, &instance.service);
+        let node = &instance.node;
+        let service = &instance.service;
         let mesh = service.mesh.as_deref();
         Self {
             id: &node.id,

@@ -202,7 +202,8 @@ fn validate_ttl(text: &str, ttl_min: Duration) -> Result<&str, ApiError> {
         return Ok(text);
     }
     let refuse = |nanos: &str| {
-        let (min, max) = (GoDuration(ttl_min), GoDuration(SESSION_TTL_MAX));
+        let min = GoDuration(ttl_min);
+        let max = GoDuration(SESSION_TTL_MAX);
         let text = format!("Invalid Session TTL '{nanos}', must be between [{min}={max}]");
         Err(ApiError::Refused(text))
     };

@@ -111,7 +111,8 @@ fn parse_kv_op(object: &JsonObject<'_>, options: &ApiOptions) -> Result<TxnOpera
             return Err(enterprise_error("field", field, feature));
         }
     }
-    let (verb, path) = (object.get_str("Verb")?, object.get_str("Key")?);
+    let verb = object.get_str("Verb")?;
+    let path = object.get_str("Key")?;
     let revision = Revision(object.get_u64("Index")?);
     if verb == "delete-tree" {
         return Ok(TxnOperation::KvDeleteTree(KvDeleteTree { prefix: KvPrefix::new(path) }));
@@ -121,11 +122,13 @@ fn parse_kv_op(object: &JsonObject<'_>, options: &ApiOptions) -> Result<TxnOpera
     }
     let key = registration::map_err_to_invalid_input(KvKey::new(path), "key name")?;
     let set = |cas| {
-        let (key, value) = (key.clone(), decode_kv_value(object, options)?);
+        let key = key.clone();
+        let value = decode_kv_value(object, options)?;
         Ok(TxnOperation::KvSet(KvSet { key, value, flags: object.get_u64("Flags")?, cas }))
     };
     let lock = |session| {
-        let (key, value) = (key.clone(), decode_kv_value(object, options)?);
+        let key = key.clone();
+        let value = decode_kv_value(object, options)?;
         Ok(KvLock { key, value, flags: object.get_u64("Flags")?, session })
     };
     match verb {
@@ -172,7 +175,8 @@ fn decode_kv_value(object: &JsonObject<'_>, options: &ApiOptions) -> Result<Byte
         ApiError::Decode(format!("illegal base64 data at input byte {position}"))
     };
     let bytes = decode_base64(text).map_err(illegal)?;
-    let (count, bytes_max) = (bytes.len(), options.kv_value_bytes_max);
+    let count = bytes.len();
+    let bytes_max = options.kv_value_bytes_max;
     if bytes_max < count {
         let key = object.get_str("Key")?;
         let text = format!("Value for key {key:?} is too large ({count} > {bytes_max} bytes)");

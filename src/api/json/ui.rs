@@ -184,7 +184,8 @@ impl<'a> ServiceSummaryJson<'a> {
         health: &ServiceHealth<'a>,
         instances: impl Iterator<Item = &'a Instance>,
     ) -> Option<Self> {
-        let (mut tags, mut external_sources) = (BTreeSet::new(), BTreeSet::new());
+        let mut tags = BTreeSet::new();
+        let mut external_sources = BTreeSet::new();
         let mut nodes = Vec::new();
         let mut checks = CheckCounts::default();
         for instance in instances {

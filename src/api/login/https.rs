@@ -99,7 +99,8 @@ impl HttpsClient {
 
     async fn get_or_build_client(&self) -> Result<&Client, String> {
         let init = || async {
-            let (ca_certs, redirects_max) = (self.ca_certs.clone(), self.redirects_max);
+            let ca_certs = self.ca_certs.clone();
+            let redirects_max = self.redirects_max;
             // Loading the system roots reads from disk, so it must not run on an async thread.
             let built =
                 tokio::task::spawn_blocking(move || build_client(ca_certs, redirects_max)).await;

@@ -18,7 +18,8 @@ pub(in crate::login) struct KubernetesVerifier {
 
 impl KubernetesVerifier {
     pub(in crate::login) fn new(mut settings: AuthMethodSettings) -> Result<Self, LoginError> {
-        let (host, ca_cert) = (settings.take_string("Host")?, settings.take_string("CACert")?);
+        let host = settings.take_string("Host")?;
+        let ca_cert = settings.take_string("CACert")?;
         let reviewer_jwt = settings.take_string("ServiceAccountJWT")?.trim().to_owned();
         settings.reject_unknown_keys()?;
         let required =

@@ -41,7 +41,8 @@ pub(super) fn find_embedded_asset(path: &str) -> Option<&'static str> {
 /// Reads a file from `dir`. Returns `None` for missing or hidden files, and for paths that contain
 /// `..`.
 pub(super) async fn read_file(dir: &Path, path: &str) -> io::Result<Option<Vec<u8>>> {
-    let (dir, path) = (dir.to_owned(), path.to_owned());
+    let dir = dir.to_owned();
+    let path = path.to_owned();
     tokio::task::spawn_blocking(move || read_file_blocking(&dir, &path)).await?
 }
 

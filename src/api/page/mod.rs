@@ -54,7 +54,8 @@ pub(crate) async fn serve_web_ui(api: Api, request: Request, client: IpAddr) -> 
 }
 
 async fn route_ui_request(api: &Api, head: &Parts) -> Response {
-    let (ui, path) = (&api.options.ui, head.uri.path());
+    let ui = &api.options.ui;
+    let path = head.uri.path();
     match head.method {
         Method::GET | Method::HEAD => {}
         Method::OPTIONS => return [(header::ALLOW, METHODS)].into_response(),

@@ -28,7 +28,8 @@ pub(crate) async fn read_view(
     topics: Vec<Topic>,
     revision_of: impl Fn(&View) -> Revision,
 ) -> Result<(Arc<View>, QueryMeta), ApiError> {
-    let (reader, revision_of) = (&api.services.reader, &revision_of);
+    let reader = &api.services.reader;
+    let revision_of = &revision_of;
     let wait_for_newer = |index| async move {
         // Register before loading the View, so that no change between the two is missed.
         let mut waiter = reader.register_waiter(topics);

@@ -176,7 +176,8 @@ impl<'a> ListRead<'a> {
         let mut waiter = self.api.services.reader.register_waiter(self.topics.to_vec());
         let compares = self.scope != TopicScope::Full || self.source.is_some();
         let mut detector = ChangeDetector { index, compares, digest: None };
-        let (mut source, mut deadline) = (None, None);
+        let mut source = None;
+        let mut deadline = None;
         loop {
             let mut seen = self.observe(ScanPurpose::Revision).await?;
             if detector.needs_digest(seen) {

@@ -308,7 +308,8 @@ impl ApiCall {
         &self,
         options: &ApiOptions,
     ) -> Result<Option<BlockingOptions>, ApiError> {
-        let (acl_changed_at, is_relayed) = (self.acl_changed_at, self.agent.is_some());
+        let acl_changed_at = self.acl_changed_at;
+        let is_relayed = self.agent.is_some();
         let parsed = BlockingOptions::parse(&self.unshared_params, options)?;
         Ok(parsed.map(|parsed| BlockingOptions { acl_changed_at, is_relayed, ..parsed }))
     }

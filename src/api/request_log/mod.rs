@@ -50,7 +50,8 @@ impl RequestLog {
 impl Drop for RequestLog {
     fn drop(&mut self) {
         let Self { method, url, from, started, status } = self;
-        let (url, latency) = (url.as_str(), GoDuration(started.elapsed()));
+        let url = url.as_str();
+        let latency = GoDuration(started.elapsed());
         tracing::debug!(%method, url, %from, %latency, status, "Request finished");
     }
 }

@@ -35,8 +35,8 @@ pub(crate) fn translate_instance_addresses<'a>(
         return instances;
     }
     storage.extend(instances.into_iter().map(|instance| {
-        let (node, service) =
-            (node_with_wan_address(&instance.node), service_with_wan_address(&instance.service));
+        let node = node_with_wan_address(&instance.node);
+        let service = service_with_wan_address(&instance.service);
         Arc::new(Instance { node, service, ..(**instance).clone() })
     }));
     storage.iter().collect()

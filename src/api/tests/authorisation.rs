@@ -174,7 +174,8 @@ async fn every_method_of_every_route_is_in_the_table() {
     assert!(100 < missing.len(), "{missing:?}");
     for (_, line) in table_rows() {
         let mut words = line.split([' ', '?']);
-        let (method, path) = (words.next().unwrap(), words.next().unwrap());
+        let method = words.next().unwrap();
+        let path = words.next().unwrap();
         missing.remove(&(router.route_path(path).expect(line), method));
     }
     missing.retain(|(path, _)| path.starts_with("/v1/"));
@@ -192,7 +193,8 @@ async fn token_precedence_is_param_header_bearer() {
         let response = server.send(request.body(Body::empty()).unwrap()).await;
         render_response(response).await.lines().next().unwrap().to_owned()
     };
-    let (path, token_header) = ("/v1/agent/self", "X-Consul-Token");
+    let path = "/v1/agent/self";
+    let token_header = "X-Consul-Token";
     assert_eq!(status(path, &[]).await, "403");
     assert_eq!(status("/v1/agent/self?token=master", &[]).await, "200");
     assert_eq!(status("/v1/agent/self?token=master", &[(token_header, "nobody")]).await, "200");

@@ -136,7 +136,8 @@ async fn near_ip_sorts_by_client_address() {
 
 #[tokio::test]
 async fn client_agent_reports_its_measured_coordinate() {
-    let (cluster, tokens) = (ClusterStatus::default(), Arc::new(AclsDisabled));
+    let cluster = ClusterStatus::default();
+    let tokens = Arc::new(AclsDisabled);
     let agent = test_api_with_cluster_status(&cluster, tokens, &["n1"], |it| it.is_server = false);
     let response = render_response(agent.request("GET /v1/agent/self").await).await;
     assert!(response.contains(r#""Height":0.25"#), "{response}");

@@ -146,7 +146,8 @@ async fn waiting_query_fails_once_the_catalog_is_too_stale_for_it() {
         ("/v1/health/service/web?wait=12s&cached", ""),
         ("/v1/health/service/web?wait=12s&stale", ""),
     ] {
-        let (server, started) = (crate::fixture::test_api(false, Some(1)), Instant::now());
+        let server = crate::fixture::test_api(false, Some(1));
+        let started = Instant::now();
         let request =
             Request::get(format!("{path}&index=9")).header("cache-control", cache_control);
         let isolate = async {
@@ -155,7 +156,8 @@ async fn waiting_query_fails_once_the_catalog_is_too_stale_for_it() {
         };
         let (response, ()) =
             tokio::join!(server.send(request.body(Body::empty()).unwrap()), isolate);
-        let (status, elapsed_s) = (response.status().as_u16(), started.elapsed().as_secs());
+        let status = response.status().as_u16();
+        let elapsed_s = started.elapsed().as_secs();
         writeln!(output, "{path}: {status} after {elapsed_s} s").unwrap();
     }
     expect![[r"

@@ -76,7 +76,8 @@ async fn shared_result_is_current_and_respects_permissions() {
     assert!(poll!(&mut waiting).is_pending());
     register(&server, 0, "db").await;
     drop(busy);
-    let (mut bodies, mut filtered) = (Vec::new(), Vec::new());
+    let mut bodies = Vec::new();
+    let mut filtered = Vec::new();
     for response in waiting.await {
         filtered.push(response.headers().contains_key("x-consul-results-filtered-by-acls"));
         bodies.push(to_bytes(response.into_body(), usize::MAX).await.unwrap());

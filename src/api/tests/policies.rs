@@ -71,7 +71,8 @@ async fn check(policy: RuleSet, lines: &[&str], expected: Expect) {
     let mut text = String::new();
     for line in lines {
         let output = send(line, "").await;
-        let (status, body) = (output.lines().next().unwrap(), output.lines().last().unwrap());
+        let status = output.lines().next().unwrap();
+        let body = output.lines().last().unwrap();
         let is_list = body.starts_with(['[', '{']);
         let is_listed = |name: &&&str| body.contains(&format!("\"{name}\""));
         let names: Vec<&str> = NAMES.iter().filter(is_listed).copied().collect();

@@ -81,7 +81,8 @@ async fn change_outside_the_response_does_not_wake_at_once() {
 
 #[tokio::test(start_paused = true)]
 async fn writes_wake_the_routes_of_the_table() {
-    let (server, mut table) = (test_api(false, Some(1)), String::new());
+    let server = test_api(false, Some(1));
+    let mut table = String::new();
     for line in SETUP {
         server.request(line).await;
     }

@@ -77,7 +77,8 @@ impl ConnectionLimiter {
     pub fn new(metrics: ConnectionMetrics, max: usize, per_client_max: u32) -> Self {
         let per_client_max = AtomicU32::new(per_client_max);
         let refusal_permits = Arc::new(Semaphore::new(CONNECTIONS_REFUSED_MAX.min(max)));
-        let (open, count) = (Mutex::default(), AtomicUsize::new(0));
+        let open = Mutex::default();
+        let count = AtomicUsize::new(0);
         Self {
             metrics,
             open,

@@ -22,8 +22,10 @@ impl Accept for ScriptedListener {
 /// Runs the accept loop on `results`, and asserts which connections it accepts and how long it
 /// sleeps in total.
 async fn check(results: Vec<io::Result<u32>>, expected: &[u32], pause: Duration) {
-    let (listener, stop) = (ScriptedListener(Mutex::new(results.into())), CancellationToken::new());
-    let (mut connections, mut streams) = (JoinSet::new(), Vec::new());
+    let listener = ScriptedListener(Mutex::new(results.into()));
+    let stop = CancellationToken::new();
+    let mut connections = JoinSet::new();
+    let mut streams = Vec::new();
     let started = Instant::now();
     let mut last = started;
     let accepting =
@@ -55,8 +57,10 @@ async fn aborted_connection_causes_no_delay() {
 #[tokio::test(start_paused = true)]
 async fn panic_drops_only_one_connection() {
     let results = VecDeque::from([Ok(1), Ok(2), Ok(3)]);
-    let (listener, stop) = (ScriptedListener(Mutex::new(results)), CancellationToken::new());
-    let (mut connections, served) = (JoinSet::new(), CancellationToken::new());
+    let listener = ScriptedListener(Mutex::new(results));
+    let stop = CancellationToken::new();
+    let mut connections = JoinSet::new();
+    let served = CancellationToken::new();
     let mut streams = Vec::new();
     let accepting =
         accept_until_stopped(&listener, "test", &mut connections, &stop, |open, stream, ()| {
@@ -70,7 +74,8 @@ async fn panic_drops_only_one_connection() {
 
 #[tokio::test(start_paused = true)]
 async fn stop_takes_priority_over_pending_connections() {
-    let (listener, stop) = (ScriptedListener(Mutex::new([Ok(1)].into())), CancellationToken::new());
+    let listener = ScriptedListener(Mutex::new([Ok(1)].into()));
+    let stop = CancellationToken::new();
     stop.cancel();
     let mut connections = JoinSet::new();
     let on_connection = |_: &mut JoinSet<()>, _, ()| panic!("accepted a connection after shutdown");

@@ -136,7 +136,8 @@ impl ExternalCheckDefinition {
             Probe::Tcp { address: target, tls: self.tcp_use_tls.then_some(tls), timing }
         } else {
             let (address, service) = target.split_once('/').unwrap_or((&target, ""));
-            let (address, service) = (address.to_owned(), service.to_owned());
+            let address = address.to_owned();
+            let service = service.to_owned();
             Probe::Grpc { address, service, tls: self.grpc_use_tls.then_some(tls), timing }
         })
     }

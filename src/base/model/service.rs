@@ -156,7 +156,8 @@ macro_rules! define_service_types {
             /// Returns the instance to register in the catalog.
             #[must_use]
             pub fn to_service(&self) -> Service {
-                let (id, name) = (self.id.clone(), self.name.clone());
+                let id = self.id.clone();
+                let name = self.name.clone();
                 let (create_revision, modify_revision) = Default::default();
                 Service { id, name, $($field: self.$field.clone(),)* create_revision, modify_revision }
             }

@@ -24,7 +24,8 @@ pub fn list_listeners() -> Vec<SocketAddr> {
 fn parse_table(table: impl BufRead) -> impl Iterator<Item = (SocketAddr, u8)> {
     table.lines().map_while(Result::ok).filter_map(|line| {
         let mut columns = line.split_whitespace();
-        let ((ip, port), state) = (columns.nth(1)?.split_once(':')?, columns.nth(1)?);
+        let (ip, port) = columns.nth(1)?.split_once(':')?;
+        let state = columns.nth(1)?;
         let address = SocketAddr::new(parse_ip(ip)?, u16::from_str_radix(port, 16).ok()?);
         Some((address, u8::from_str_radix(state, 16).ok()?))
     })

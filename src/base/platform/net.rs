@@ -55,7 +55,8 @@ pub fn send_unix_datagram(
     message: &[u8],
     descriptors: &[BorrowedFd<'_>],
 ) -> io::Result<()> {
-    let (socket, address) = (UnixDatagram::unbound()?, parse_unix_address(address)?);
+    let socket = UnixDatagram::unbound()?;
+    let address = parse_unix_address(address)?;
     let descriptors: Vec<RawFd> = descriptors.iter().map(AsRawFd::as_raw_fd).collect();
     let rights = (!descriptors.is_empty()).then_some(ControlMessage::ScmRights(&descriptors));
     let buffers = [IoSlice::new(message)];
@@ -76,7 +77,9 @@ fn parse_unix_address(address: &OsStr) -> nix::Result<UnixAddr> {
 fn parse_proc_routes(routes: &str) -> Option<&str> {
     routes.lines().skip(1).find_map(|line| {
         let mut fields = line.split_whitespace();
-        let (name, destination, gateway) = (fields.next()?, fields.next()?, fields.next()?);
+        let name = fields.next()?;
+        let destination = fields.next()?;
+        let gateway = fields.next()?;
         let mask = fields.nth(4)?;
         let is_default =
             destination == ZERO_ADDRESS && mask == ZERO_ADDRESS && gateway != ZERO_ADDRESS;

@@ -31,7 +31,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn repeated_event_is_logged_once_per_interval() {
-        let (throttle, mut logged) = (LogThrottle::default(), Vec::new());
+        let throttle = LogThrottle::default();
+        let mut logged = Vec::new();
         for second in 0..25 {
             logged.extend(throttle.should_log().then_some(second));
             tokio::time::advance(Duration::from_secs(1)).await;

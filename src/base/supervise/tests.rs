@@ -44,8 +44,8 @@ fn inner_panic_does_not_leak_into_outer() {
 #[tokio::test(start_paused = true)]
 async fn restarts_keep_state_and_back_off_exponentially() {
     install_panic_hook();
-    let (mut supervisor, started) =
-        (TaskSupervisor::new("test", &CancellationToken::new()), Instant::now());
+    let mut supervisor = TaskSupervisor::new("test", &CancellationToken::new());
+    let started = Instant::now();
     let starts = Cell::new(Vec::new());
     let run = async || {
         let mut so_far = starts.take();
@@ -70,7 +70,9 @@ async fn restarts_keep_state_and_back_off_exponentially() {
 #[tokio::test(start_paused = true)]
 async fn stop_interrupts_backoff_and_ends_restarts() {
     install_panic_hook();
-    let (stop, started, runs) = (CancellationToken::new(), Instant::now(), Cell::new(0));
+    let stop = CancellationToken::new();
+    let started = Instant::now();
+    let runs = Cell::new(0);
     let mut supervisor = TaskSupervisor::new("test", &stop);
     let run = async || {
         runs.set(runs.get() + 1);

@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn warning_repeats_only_after_a_successful_handshake() {
-        let (warnings, server) = (ClockWarnings::default(), ([127, 0, 0, 1], 8300).into());
+        let warnings = ClockWarnings::default();
+        let server = ([127, 0, 0, 1], 8300).into();
         assert_eq!([warnings.insert(server), warnings.insert(server)], [true, false]);
         warnings.remove(server);
         assert!(warnings.insert(server));

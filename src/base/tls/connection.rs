@@ -186,7 +186,8 @@ impl AgentTls {
         &self,
         stream: impl Into<TcpConnection>,
     ) -> io::Result<(AgentConnection, PeerRestriction)> {
-        let (contexts, stream) = (self.0.contexts.load_full(), stream.into());
+        let contexts = self.0.contexts.load_full();
+        let stream = stream.into();
         let is_handshake = stream.peek().await? == Some(HANDSHAKE_RECORD_TYPE);
         let Some(config) = contexts.incoming.as_ref().filter(|_| is_handshake) else {
             let all = contexts.verifies_incoming.then_some(PLAINTEXT_REFUSAL);
@@ -238,7 +239,8 @@ impl AgentTls {
         stream: impl Into<TcpConnection>,
         to: SocketAddr,
     ) -> io::Result<AgentConnection> {
-        let (contexts, stream) = (self.0.contexts.load_full(), stream.into());
+        let contexts = self.0.contexts.load_full();
+        let stream = stream.into();
         let Some(config) = &contexts.outgoing else {
             return Ok(AgentConnection::Plaintext(stream));
         };

@@ -48,7 +48,8 @@ pub fn create_ca(
     let mut params = ca_params(name, validity.now, validity.lifetime());
     if !domains.is_empty() {
         let permitted = domains.iter().cloned().map(GeneralSubtree::DnsName);
-        let (permitted_subtrees, excluded_subtrees) = (permitted.collect(), Vec::new());
+        let permitted_subtrees = permitted.collect();
+        let excluded_subtrees = Vec::new();
         params.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees });
     }
     let key = KeyPair::generate().map_err(TlsError::unusable)?;

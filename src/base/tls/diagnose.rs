@@ -160,7 +160,8 @@ fn diagnose_certificate_chain(
         )),
         _ => Ok(parsed.issuer().to_string()),
     };
-    let (from, until) = (parsed.validity().not_before, parsed.validity().not_after);
+    let from = parsed.validity().not_before;
+    let until = parsed.validity().not_after;
     let validity = match &error {
         Some(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
             Err(format!("expired at {until}: issue a new one with `lictor tls cert create`"))

@@ -63,7 +63,8 @@ impl CertificateExpiry {
         if EXPIRY_WARNING_SECS <= seconds {
             return None;
         }
-        let (path, date) = (self.path.display(), self.not_after);
+        let path = self.path.display();
+        let date = self.not_after;
         let advice = if self.is_identity {
             "issue a new one, as `lictor tls cert create` does, and reload the agent"
         } else {

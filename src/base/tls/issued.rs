@@ -133,7 +133,8 @@ impl IssuanceSettings {
     ) -> Result<(), TlsError> {
         let TlsConfig { rpc, https, issuance, .. } = &self.config;
         let is_enrolled = *issuance == Issuance::Enrolled;
-        let (issued, configured) = (state.identity.clone(), self.rpc_identity.clone());
+        let issued = state.identity.clone();
+        let configured = self.rpc_identity.clone();
         let (identity, is_encrypted) = match issuance {
             Issuance::Files | Issuance::AutoEncryptServer => {
                 (configured, self.config.verify_outgoing)

@@ -112,7 +112,8 @@ impl AgentTls {
     /// so that a reload cannot switch an enrolled agent to plaintext.
     pub fn reload_from(&self, newer: &Self) {
         let state = lock(&self.0.issued);
-        let (current, newer) = (self.0.contexts.load_full(), newer.0.contexts.load_full());
+        let current = self.0.contexts.load_full();
+        let newer = newer.0.contexts.load_full();
         if current.issuance().map(discriminant) != newer.issuance().map(discriminant) {
             tracing::warn!(
                 "the TLS settings were not reloaded: a change of enrolment or `auto_encrypt` needs a restart"

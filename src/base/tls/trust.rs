@@ -86,7 +86,8 @@ impl<V: ?Sized> PinningVerifier<V> {
         let Ok((_, parsed)) = x509_parser::parse_x509_certificate(certificate) else {
             return Ok(false);
         };
-        let (now, validity) = (i64::try_from(now.as_secs()).unwrap_or(i64::MAX), parsed.validity());
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        let validity = parsed.validity();
         if now < validity.not_before.timestamp() {
             return Err(CertificateError::NotValidYet.into());
         }

@@ -56,8 +56,8 @@ mod tests {
 
     #[test]
     fn reservations_queue_after_the_burst() {
-        let (mut bucket, limit) =
-            (TokenBucket::new(Duration::from_secs(1), 4), Duration::from_secs(5));
+        let mut bucket = TokenBucket::new(Duration::from_secs(1), 4);
+        let limit = Duration::from_secs(5);
         let reserve = |second| bucket.reserve(2, limit, Duration::from_secs(second)).as_secs();
         assert_eq!([0, 0, 0, 0, 0, 0, 4, 20].map(reserve), [0, 0, 2, 4, 5, 5, 3, 0]);
     }

@@ -124,7 +124,8 @@ fn describe_zone_file_imports(
     dynamic_zones: &BTreeSet<String>,
 ) -> Vec<String> {
     let files = loaded.zones.iter().filter_map(|(path, zone)| {
-        let (path, apex) = (path.display(), dynamic_zones.get(&zone.folded_apex())?);
+        let path = path.display();
+        let apex = dynamic_zones.get(&zone.folded_apex())?;
         Some(match ZoneImport::new(zone) {
             Ok(_) => format!(
                 "note: {path}: `{apex}` is in `dns_zones`, so a server imports this file once\n  \

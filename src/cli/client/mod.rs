@@ -203,7 +203,8 @@ impl AgentClient {
             &endpoint,
         )?;
         let datacenter = flags.datacenter.clone();
-        let (stale, is_filtered) = (flags.stale, Cell::new(false));
+        let stale = flags.stale;
+        let is_filtered = Cell::new(false);
         Ok(Self {
             runtime,
             http,
@@ -293,7 +294,8 @@ impl AgentClient {
     ) -> Result<std::fs::File, CliError> {
         let error =
             |source| CliError::System { context: "write a temporary file (TMPDIR)", source };
-        let (mut file, mut bytes) = (tempfile::tempfile().map_err(error)?, 0);
+        let mut file = tempfile::tempfile().map_err(error)?;
+        let mut bytes = 0;
         self.stream_blocking(request, |chunk| {
             bytes += chunk.len();
             progress(bytes);
@@ -405,7 +407,8 @@ impl AgentClient {
             }
             body.extend_from_slice(&chunk);
         }
-        let (status, cause) = (response.status().as_u16(), hint_header(&response));
+        let status = response.status().as_u16();
+        let cause = hint_header(&response);
         let has_token = self.endpoint.token.as_ref().is_some_and(|token| !token.is_empty());
         let is_whole_prefix_denied = response
             .headers()
@@ -450,8 +453,8 @@ impl AgentClient {
     }
 
     fn unreachable_error(&self, context: &str, error: &reqwest::Error) -> CliError {
-        let (context, address) =
-            (context.to_owned(), redact(&self.endpoint.display_address).into_owned());
+        let context = context.to_owned();
+        let address = redact(&self.endpoint.display_address).into_owned();
         if error.is_builder() {
             let message = format!("{context}: {address} is not a valid agent address");
             return CliError::with_hint(message, endpoint::ADDRESS_FORMS_HINT.to_owned());

@@ -35,7 +35,8 @@ fn configure_tls(tls: &ClientTlsOptions) -> Result<ClientBuilder, CliError> {
     let trusted = if !tls.verify {
         TrustRoots::SkipVerify
     } else if tls.ca_file.is_some() || tls.ca_path.is_some() {
-        let (file, dir) = (tls.ca_file.as_deref(), tls.ca_path.as_deref());
+        let file = tls.ca_file.as_deref();
+        let dir = tls.ca_path.as_deref();
         let found = read_ca_certificates(file.map(Path::new), dir.map(Path::new));
         TrustRoots::Custom(found.map_err(refused)?)
     } else {

@@ -75,7 +75,8 @@ fn render_member_table(members: &[AgentMember], palette: Palette) -> String {
             _ => ("unknown", ""),
         };
         let address = member.address();
-        let (protocol, datacenter) = (member.tag("vsn"), member.tag("dc"));
+        let protocol = member.tag("vsn");
+        let datacenter = member.tag("dc");
         row(&[
             &member.name,
             &address,

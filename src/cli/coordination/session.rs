@@ -23,7 +23,8 @@ impl<'a> CliSession<'a> {
         name: &str,
         behavior: SessionBehavior,
     ) -> Result<Self, CliError> {
-        let (ttl, behavior) = (format!("{}s", TTL.as_secs()), behavior.as_str());
+        let ttl = format!("{}s", TTL.as_secs());
+        let behavior = behavior.as_str();
         let body = json!({ "Name": name, "TTL": ttl, "Behavior": behavior }).to_string();
         let request = ApiRequest::put(context, "/v1/session/create", body.into_bytes());
         let response = client.send(&request).await?.into_body(context)?;

@@ -89,7 +89,9 @@ async fn watch_loop(
         KV_ROUTE => key_url_path(&query.subject)?,
         route => format!("{route}{}", endpoint::percent_encode(&query.subject)),
     };
-    let (mut progress, mut failures, mut has_warned) = (WatchProgress::default(), 0, false);
+    let mut progress = WatchProgress::default();
+    let mut failures = 0;
+    let mut has_warned = false;
     loop {
         let mut request =
             ApiRequest { query: query.params.clone(), ..ApiRequest::get(ERROR_CONTEXT, &path) };

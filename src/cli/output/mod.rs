@@ -38,8 +38,10 @@ struct OutputStream {
 
 impl Output {
     pub(super) fn from_stdio() -> Self {
-        let (stdout, stderr) = (std::io::stdout(), std::io::stderr());
-        let (is_stdout_tty, is_stderr_tty) = (stdout.is_terminal(), stderr.is_terminal());
+        let stdout = std::io::stdout();
+        let stderr = std::io::stderr();
+        let is_stdout_tty = stdout.is_terminal();
+        let is_stderr_tty = stderr.is_terminal();
         let with_color = |stream: OutputStream| OutputStream {
             palette: Palette::detect(stream.is_terminal),
             ..stream

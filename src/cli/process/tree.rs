@@ -45,7 +45,8 @@ impl ProcessTree {
 
     /// Sends SIGTERM once to each process, including any that start meanwhile, until none is left.
     async fn terminate_gracefully(&self, signaled: Option<Pid>) {
-        let (mut signaled, mut empty_polls) = (BTreeSet::from_iter(signaled), 0);
+        let mut signaled = BTreeSet::from_iter(signaled);
+        let mut empty_polls = 0;
         // One scan can miss a process, because its environment is briefly unreadable during `exec`.
         // So stop only after several consecutive scans find none.
         while empty_polls < EMPTY_POLLS_MIN {

@@ -111,7 +111,8 @@ fn explain_older_version(error: CliError) -> CliError {
 
 /// Merges a record into the previous one for its target, unless that differs or is much older.
 fn merge_repeats(records: Vec<AuditRecord>) -> Vec<AuditRecord> {
-    let (mut merged, mut latest) = (Vec::<AuditRecord>::new(), HashMap::new());
+    let mut merged = Vec::<AuditRecord>::new();
+    let mut latest = HashMap::new();
     for record in records {
         let change = &record.change;
         let target = (change.kind, change.target.clone(), change.node.clone());

@@ -93,7 +93,8 @@ fn create(client: &AgentClient, flags: &Flags, output: &mut Output) -> Result<()
     if let (Some(node), Some(fields)) = (&flags.replace, body.as_object_mut()) {
         fields.insert("Replace".to_owned(), node.as_str().into());
     }
-    let (context, body) = ("Error creating the join token", body.to_string().into_bytes());
+    let context = "Error creating the join token";
+    let body = body.to_string().into_bytes();
     let CreatedJoinToken { entry, servers, ca_hash } =
         client.fetch_json(&ApiRequest::put(context, "/v1/operator/join-token", body))?;
     let is_local_only = servers.iter().all(|server| server.ip().is_loopback());
@@ -104,7 +105,8 @@ fn create(client: &AgentClient, flags: &Flags, output: &mut Output) -> Result<()
     // Scripts get no note, so that `2>&1` also captures only the token.
     if output.is_stderr_terminal() {
         let JoinTokenEntry { id, uses, expiration_time, .. } = entry;
-        let (role, plural) = (role_label(flags.server), if uses == 1 { "" } else { "s" });
+        let role = role_label(flags.server);
+        let plural = if uses == 1 { "" } else { "s" };
         output.print_diagnostic(&format!(
             "note: join token {id} is valid for {uses} {role}{plural} until {expiration_time}"
         ));
@@ -128,7 +130,8 @@ fn list(client: &AgentClient, format: OutputFormat, output: &mut Output) -> Resu
     }
     output.render_and_print_escaped(&tokens, |tokens| {
         let rows = tokens.iter().map(|token| {
-            let (role, services) = (role_label(token.server), services_label(&token.services));
+            let role = role_label(token.server);
+            let services = services_label(&token.services);
             let used = format!("{}/{}", token.used, token.uses);
             row(&[&token.id, &token.status, role, &used, &token.expiration_time, &services])
         });

@@ -51,7 +51,8 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let mut changes = changes
         .into_iter()
         .filter_map(|(key, method, title)| key.as_ref().map(|key| (key, method, title)));
-    let (change, extra_changes) = (changes.next(), changes.count());
+    let change = changes.next();
+    let extra_changes = changes.count();
     let lists = usize::from(flags.list) + usize::from(flags.list_primary);
     match (change, lists, extra_changes) {
         (None, 0, _) => {

@@ -151,7 +151,8 @@ impl StateExchanges {
         origin: ExchangeOrigin,
         keyring: &Keyring,
     ) {
-        let (permits, dialer) = (Arc::clone(&self.permits), Arc::clone(&self.dialer));
+        let permits = Arc::clone(&self.permits);
+        let dialer = Arc::clone(&self.dialer);
         let keyring = keyring.clone();
         let time_limit = match origin {
             ExchangeOrigin::Membership(
@@ -441,7 +442,8 @@ impl PoolDriver {
 
     /// Saves the members to the member file for the next start.
     pub(in crate::gossip) async fn save_member_file_on_shutdown(&mut self) {
-        let (members, has_left) = (self.membership.members_to_save(), self.membership.has_left());
+        let members = self.membership.members_to_save();
+        let has_left = self.membership.has_left();
         if let Some(file) = &mut self.file {
             file.write_on_shutdown(members, has_left).await;
         }

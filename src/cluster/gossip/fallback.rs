@@ -55,7 +55,8 @@ impl PoolDriver {
         // small.
         let filter = MemberFilter::One(self.membership.identity().name.clone());
         let request = StreamFrame { filter, ..self.build_datagram_frame(vec![datagram]) };
-        let (dialer, keyring) = (Arc::clone(&self.fallback.dialer), self.keyring.clone());
+        let dialer = Arc::clone(&self.fallback.dialer);
+        let keyring = self.keyring.clone();
         self.fallback.running.spawn(in_current_sim_process(async move {
             let reply = exchange_datagrams_over_tcp(to, &request, &*dialer, &keyring);
             (to, supervise::catch_panic_async(reply).await.unwrap_or(FallbackReply::Failed))

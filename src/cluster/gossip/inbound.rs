@@ -65,7 +65,8 @@ pub(in crate::gossip) async fn serve_incoming_gossip_streams(
             return;
         }
         let Some(permit) = limiter.try_acquire(PeerAddress::Ip(source.ip())) else { return };
-        let (handler, stop) = (handler.clone(), stop.clone());
+        let handler = handler.clone();
+        let stop = stop.clone();
         streams.spawn(in_current_sim_process(async move {
             handle_stream(stream, source, &handler, stop).await;
             drop(permit);
@@ -191,8 +192,8 @@ impl PoolDriver {
                 Err(error) => error.to_string(),
             }
         } else {
-            let (remote_pool, local_pool) =
-                (describe_pool(&frame.datacenter), describe_pool(&self.datacenter));
+            let remote_pool = describe_pool(&frame.datacenter);
+            let local_pool = describe_pool(&self.datacenter);
             format!("it belongs to {local_pool}, and `{}` to {remote_pool}", frame.sender.name)
         };
         self.log.log_rejected_message(source, &reason, now);

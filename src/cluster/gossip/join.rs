@@ -28,8 +28,8 @@ impl PoolDriver {
         reply: JoinReplySender,
         fetched: Option<BTreeMap<NodeName, MemberRecord>>,
     ) {
-        let (mut records, mut filter) =
-            (self.membership.records_for_join_request(), MemberFilter::All);
+        let mut records = self.membership.records_for_join_request();
+        let mut filter = MemberFilter::All;
         let is_last = fetched.is_some() || !records.is_empty();
         if let Some(fetched) = fetched {
             records.retain(|record| fetched.get(&record.identity.name) != Some(record));

@@ -220,7 +220,8 @@ mod tests {
 
     #[test]
     fn decryption_requires_matching_key() {
-        let (one, other) = (test_keyring(1, false, false), test_keyring(2, false, false));
+        let one = test_keyring(1, false, false);
+        let other = test_keyring(2, false, false);
         let datagram = vec![VERSION_BYTE, 1, 2, 3];
         let encrypted = one.encrypt_datagram(datagram.clone());
         assert_ne!(encrypted, one.encrypt_datagram(datagram.clone()), "nonces must not repeat");
@@ -247,7 +248,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("serf/local.keyring");
         let key = |byte| GossipKey::from_bytes(&[byte; 32]).unwrap();
-        let (one, other) = (test_keyring(1, false, false), test_keyring(1, false, false));
+        let one = test_keyring(1, false, false);
+        let other = test_keyring(1, false, false);
         let persisted = Keyring::with_file(&key(1), false, false, Some(file.clone()));
         let operations = [
             KeyringOperation::Install(key(2)),

@@ -152,7 +152,8 @@ impl GossipPool {
             log: GossipLogger::default(),
             file,
         };
-        let (suspects, unreachable) = (task.suspects.subscribe(), task.unreachable.subscribe());
+        let suspects = task.suspects.subscribe();
+        let unreachable = task.unreachable.subscribe();
         let pruned = task.pruned.subscribe();
         let is_address_missing = Arc::clone(&task.fallback.is_address_missing);
         is_address_missing.store(options.local_member.tags.has_lost_address(), Ordering::Relaxed);
@@ -171,7 +172,8 @@ impl GossipPool {
         tasks.spawn(in_current_sim_process(inbound));
         tasks.close();
         let events = Arc::new(Mutex::new(events));
-        let (keyring, dialer) = (options.keyring.clone(), sockets.dialer);
+        let keyring = options.keyring.clone();
+        let dialer = sockets.dialer;
         Ok(Self {
             requests,
             members,

@@ -79,8 +79,8 @@ impl PoolSockets {
         udp.iter().for_each(enlarge_receive_buffer);
         let is_ipv4 = |socket: &UdpSocket| socket.local_addr().is_ok_and(|it| it.is_ipv4());
         let sockets = udp.into_iter().map(|socket| (is_ipv4(&socket), socket)).collect();
-        let (udp, port) =
-            (DualStackSocket { sockets, next_index: AtomicUsize::new(0) }, tcp.port());
+        let udp = DualStackSocket { sockets, next_index: AtomicUsize::new(0) };
+        let port = tcp.port();
         let dialer = SystemDialer { bound: tcp.addresses().next().map(|address| address.ip()) };
         Self::from_parts(Box::new(udp), Box::new(tcp), Arc::new(dialer), port)
     }

@@ -103,8 +103,8 @@ impl StateMessage {
     /// Even a message without records has one frame.
     pub(in crate::gossip) fn into_frames(self) -> impl Iterator<Item = StreamFrame> {
         let Self { sender, datacenter, filter, records } = self;
-        let (count, mut records) =
-            (records.len().div_ceil(RECORDS_PER_FRAME).max(1), records.into_iter());
+        let count = records.len().div_ceil(RECORDS_PER_FRAME).max(1);
+        let mut records = records.into_iter();
         (1..=count).map(move |number| StreamFrame {
             filter: filter.clone(),
             records: records.by_ref().take(RECORDS_PER_FRAME).collect(),

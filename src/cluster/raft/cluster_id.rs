@@ -69,7 +69,8 @@ impl ClusterIdStore {
         let Some(data_dir) = self.data_dir.clone() else {
             return Ok(*self.id.get_or_init(|| cluster));
         };
-        let (id, write_lock) = (Arc::clone(&self.id), Arc::clone(&self.write_lock));
+        let id = Arc::clone(&self.id);
+        let write_lock = Arc::clone(&self.write_lock);
         let write = move || -> io::Result<u64> {
             let _guard = lock(&write_lock);
             if id.get().is_none() {

@@ -54,7 +54,8 @@ pub(in crate::raft) fn move_dir_aside(path: &Path, to: &Path) -> io::Result<()> 
 /// Completes or rolls back a replacement that a crash interrupted. Must be called before the
 /// directory is opened.
 pub(in crate::raft) fn recover_interrupted_swap(path: &Path) -> io::Result<()> {
-    let (new, old) = (path_with_suffix(path, "new"), path_with_suffix(path, "old"));
+    let new = path_with_suffix(path, "new");
+    let old = path_with_suffix(path, "old");
     install_ready_dir(path)?;
     if !path.exists() && old.exists() {
         fs::rename(if new.exists() { &new } else { &old }, path)?;

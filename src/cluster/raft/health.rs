@@ -76,7 +76,8 @@ impl DiskHealth {
         free_bytes_min: u64,
         free_space: impl Fn() -> Option<u64> + Send + Sync + 'static,
     ) -> Self {
-        let (failure, cached) = (watch::Sender::new(None), Mutex::new(None));
+        let failure = watch::Sender::new(None);
+        let cached = Mutex::new(None);
         Self {
             failure,
             stalls: StallTracker::default(),
@@ -128,7 +129,8 @@ impl DiskHealth {
             if first.is_some() {
                 return false;
             }
-            let (reason, until) = (&failure.reason, failure.recovery.when_writes_resume_text());
+            let reason = &failure.reason;
+            let until = failure.recovery.when_writes_resume_text();
             tracing::error!(reason, "the disk failed: reads continue, writes resume {until}");
             *first = Some(failure);
             true
@@ -310,7 +312,8 @@ impl DiskRecovery {
 }
 
 fn disk_full_error(free_bytes: u64, needed_bytes: u64) -> ProposeError {
-    let (free, needed) = (free_bytes / MIB, needed_bytes / MIB);
+    let free = free_bytes / MIB;
+    let needed = needed_bytes / MIB;
     ProposeError::Storage(format!("disk is full: {free} MiB free, {needed} MiB needed"))
 }
 

@@ -29,7 +29,8 @@ impl StallTracker {
         operation: impl Future<Output = T>,
         limit: Duration,
     ) -> T {
-        let (started, mut operation) = (Instant::now(), pin!(operation));
+        let started = Instant::now();
+        let mut operation = pin!(operation);
         match timeout(limit, operation.as_mut()).await {
             Ok(result) => result,
             Err(_elapsed) => self.record_stall_until_finished(operation, started).await,
@@ -43,7 +44,8 @@ impl StallTracker {
         operation: impl Future<Output = T>,
         bytes: impl FnOnce() -> u64,
     ) -> T {
-        let (started, mut operation) = (Instant::now(), pin!(operation));
+        let started = Instant::now();
+        let mut operation = pin!(operation);
         match with_disk_timeout(operation.as_mut(), bytes).await {
             Ok(result) => result,
             Err(_elapsed) => self.record_stall_until_finished(operation, started).await,

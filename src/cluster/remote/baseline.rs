@@ -93,7 +93,8 @@ impl Baseline {
         &self,
         known: &[(ExcerptKey, Revision)],
     ) -> Vec<(ExcerptKey, Option<Revision>)> {
-        let (mut old, mut changes) = (self.known.iter().peekable(), Vec::new());
+        let mut old = self.known.iter().peekable();
+        let mut changes = Vec::new();
         for (key, revision) in known {
             while let Some((removed, _)) = old.next_if(|(it, _)| it < key) {
                 changes.push((removed.clone(), None));
@@ -167,15 +168,18 @@ mod tests {
 
     #[test]
     fn any_server_restores_the_keys_after_random_changes() {
-        let (mut rng, mut baseline) = (fastrand::Rng::with_seed(1), Baseline::default());
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut baseline = Baseline::default();
         let key =
             |number: u8| ExcerptKey::Service(ServiceName::new(&format!("s{number}")).unwrap());
         let mut known: BTreeMap<_, _> = (0..=255).map(|it| (key(it), Revision(1))).collect();
-        let (servers, mut uploads) = (<[BaselineCache; 2]>::default(), 0);
+        let servers = <[BaselineCache; 2]>::default();
+        let mut uploads = 0;
         for round in 0..500 {
             known.insert(key(rng.u8(..)), Revision(round));
             known.remove(&key(rng.u8(..)));
-            let (known, wait) = (known.clone().into_iter().collect(), Duration::from_secs(round));
+            let known = known.clone().into_iter().collect();
+            let wait = Duration::from_secs(round);
             let request = SubscribeRequest { known, wait, ..SubscribeRequest::default() };
             let [by_hash, upload] = <[_; 2]>::try_from(baseline.shorten(&request)).unwrap();
             let server = &servers[rng.usize(..2)];
@@ -190,7 +194,8 @@ mod tests {
 
     #[test]
     fn server_forgets_only_unused_baselines() {
-        let (cache, data) = (BaselineCache::default(), |byte| Bytes::from(vec![byte; 1 << 20]));
+        let cache = BaselineCache::default();
+        let data = |byte| Bytes::from(vec![byte; 1 << 20]);
         let has = |byte| cache.find_or_insert(BaselineSource::Hash(hash(&data(byte)))).is_some();
         for byte in 0..12 {
             cache.find_or_insert(BaselineSource::Compressed(data(byte)));

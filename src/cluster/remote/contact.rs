@@ -20,7 +20,8 @@ pub(super) struct ServerContact {
 impl ServerContact {
     /// Creates the disconnected state for a cache that was last confirmed `age` ago, or is empty.
     pub(super) fn disconnected(age: Option<Duration>) -> Self {
-        let (has_data, age) = (age.is_some(), age.unwrap_or_default());
+        let has_data = age.is_some();
+        let age = age.unwrap_or_default();
         Self { is_connected: false, age, since: Instant::now(), has_data }
     }
 

@@ -150,7 +150,8 @@ mod tests {
 
     #[test]
     fn wire_format_is_stable() {
-        let (web, n1) = (ServiceName::new("web").unwrap(), NodeName::new("n1").unwrap());
+        let web = ServiceName::new("web").unwrap();
+        let n1 = NodeName::new("n1").unwrap();
         let known = vec![
             (ExcerptKey::Service(web.clone()), Revision(7)),
             (ExcerptKey::Node(n1.clone()), Revision(0)),

@@ -38,7 +38,8 @@ impl OutageTracker {
                 outage.lost_at = Some(now);
             }
             Some(_) | None => {
-                let (baseline, lost_at) = (Arc::new(capture()), Some(now));
+                let baseline = Arc::new(capture());
+                let lost_at = Some(now);
                 self.outage = Some(Outage { baseline, lost_at, grace_end: now, grace_periods: 0 });
             }
         }

@@ -53,7 +53,8 @@ impl CatalogCacheState {
         if !self.is_ahead_of(response) {
             return ExcerptAge::Usable;
         }
-        let (server, store) = (response.revision, &self.prefetcher.store);
+        let server = response.revision;
+        let store = &self.prefetcher.store;
         let is_outdated = match key {
             _ if server < self.excerpts.revision(key) => true,
             ExcerptKey::Token(_) => self.excerpts.revision(key) != Revision(0),

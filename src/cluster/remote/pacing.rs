@@ -93,7 +93,8 @@ impl BuildQueue {
         if let Some(wait) = Some(self.charge(Duration::ZERO)).filter(|it| !it.is_zero()) {
             sleep(wait).await;
         }
-        let (started, built) = (Instant::now(), build());
+        let started = Instant::now();
+        let built = build();
         self.charge(started.elapsed());
         built
     }
@@ -142,7 +143,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn calls_beyond_the_burst_are_paced_and_cancelled_ones_cost_little() {
-        let (pacer, started) = (ResponsePacer::default(), Instant::now());
+        let pacer = ResponsePacer::default();
+        let started = Instant::now();
         let wait = async |_| {
             pacer.wait_for_turn().await;
             started.elapsed().as_millis()
@@ -156,7 +158,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn expensive_responses_are_built_in_order_with_pauses() {
-        let (queue, started) = (BuildQueue::new(), Instant::now());
+        let queue = BuildQueue::new();
+        let started = Instant::now();
         let build = || {
             queue.charge(Duration::from_millis(10));
             started.elapsed().as_millis()

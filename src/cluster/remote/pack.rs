@@ -52,8 +52,8 @@ impl PackCache {
         if let delta @ Some(_) = view.delta_since(service, known, count_max) {
             return Some((None, delta));
         }
-        let (key, revision) =
-            ((service.name.clone(), kind), view.service_revision(service.name.folded()));
+        let key = (service.name.clone(), kind);
+        let revision = view.service_revision(service.name.folded());
         let cached = lock(&self.0).get(&key).cloned();
         if let Some((packed_at, packed)) = cached {
             if packed_at == revision {

@@ -378,7 +378,8 @@ mod tests {
 
     #[test]
     fn client_agents_cannot_send_pki_commands() {
-        let (token, founder) = (join_token("new", 1), enrolment("s1", None));
+        let token = join_token("new", 1);
+        let founder = enrolment("s1", None);
         for command in [
             Command::AuthoritySet(Box::new(authority(1))),
             Command::JoinTokenRevoke(JoinTokenRevoke { secret_hash: token.secret_hash }),

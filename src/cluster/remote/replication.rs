@@ -77,7 +77,8 @@ impl ReplicationClient {
     /// # Errors
     /// Returns an error if the primary datacenter is unreachable or has no leader.
     pub async fn fetch_acls(&mut self, wait: Duration) -> Result<Option<&PrimaryAcls>, RpcError> {
-        let (mut rows, mut loading) = (Vec::new(), None);
+        let mut rows = Vec::new();
+        let mut loading = None;
         loop {
             let request = ReplicationRequest { known: self.version, offset: rows.len(), wait };
             let Some(page) = self.fetch_acl_page(request).await? else { return Ok(None) };
@@ -150,7 +151,8 @@ impl ReplicationRequest {
         });
         let modified = revisions.fold(view.table_revisions().restored, Revision::max);
         let version = AclVersion { modified, count: all.len() };
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         if self.known != Some(version) {
             for row in all.into_iter().skip(self.offset) {
                 if PAGE_BYTES <= bytes {

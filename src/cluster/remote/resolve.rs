@@ -110,7 +110,8 @@ impl CatalogCache {
         let epoch = lock(&self.shared.state).epoch;
         let mut reply =
             self.shared.route.forward_dns_query(&*self.shared.transport, request, timeout).await?;
-        let (revision, mut state) = (take_revision(&mut reply), lock(&self.shared.state));
+        let revision = take_revision(&mut reply);
+        let mut state = lock(&self.shared.state);
         if state.epoch == epoch
             && let Some(revision) = revision
         {

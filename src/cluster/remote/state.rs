@@ -162,7 +162,8 @@ impl CatalogCacheState {
         if self.excerpts.revision(key) != Revision(0) {
             return Some(SubscribeOutcome::Cached);
         }
-        let (view, store) = (self.excerpts.view(), &self.prefetcher.store);
+        let view = self.excerpts.view();
+        let store = &self.prefetcher.store;
         let excerpt = match key {
             // The prefetch lags behind the cached nodes, such as the agent's own. If they have a
             // service that is newer than the prefetch, no other instance is known.
@@ -228,7 +229,8 @@ impl CatalogCacheState {
         shared: &CatalogCacheInner,
     ) {
         let Some(prefetch) = &request.prefetch else { return };
-        let (page, pause) = (response.prefetch.take(), response.prefetch_pause);
+        let page = response.prefetch.take();
+        let pause = response.prefetch_pause;
         let change = self.prefetcher.apply_prefetch_response(prefetch, page, pause);
         if matches!(change, PrefetchChange::Mismatch) {
             self.record_mismatch("the copy of the prefetched services");
@@ -290,7 +292,8 @@ impl CatalogCacheState {
         let level = Some(CommandLevel::CURRENT);
         if needs_snapshot || needs_rewrite {
             let excerpts = self.excerpts.iter().map(|(key, excerpt)| (key.clone(), excerpt));
-            let (excerpts, prefetched) = (excerpts.collect(), self.prefetcher.store.clone());
+            let excerpts = excerpts.collect();
+            let prefetched = self.prefetcher.store.clone();
             let cluster = self.cluster.clone();
             CacheWrite::Snapshot(CacheSnapshot {
                 confirmed,

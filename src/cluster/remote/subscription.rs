@@ -128,7 +128,8 @@ async fn wait_until_response_is_due(
     let deadline = Instant::now() + request.wait.min(SUBSCRIPTION_WAIT_MAX);
     let mut waiter = None;
     loop {
-        let (now, PublisherStatus { age, level, wants_new_call, .. }) = (Instant::now(), status());
+        let now = Instant::now();
+        let PublisherStatus { age, level, wants_new_call, .. } = status();
         let has_new_level = request.level.zip(level).is_some_and(|(known, level)| known != level);
         if STALE_AGE_MIN <= age || has_new_level || wants_new_call || deadline <= now {
             return;

@@ -36,10 +36,12 @@ impl CatalogCache {
 
     /// Applies changes from the servers in a loop of blocking calls.
     async fn run_subscription(&self) {
-        let (mut rollback, mut stuck_count) = (RollbackEvidence::default(), 0);
+        let mut rollback = RollbackEvidence::default();
+        let mut stuck_count = 0;
         let mut delay = POLL_DELAY_MIN;
         let mut backoff = Backoff::new(2 * POLL_DELAY_MIN, POLL_DELAY_MAX);
-        let (mut is_resubscribing, mut baseline) = (false, Baseline::default());
+        let mut is_resubscribing = false;
+        let mut baseline = Baseline::default();
         loop {
             if self.is_switching_cluster() {
                 self.finish_switch_after_grace_period().await;
@@ -77,8 +79,8 @@ impl CatalogCache {
                     // A server that has lost its leader responds immediately instead of
                     // long-polling, so wait the maximum delay before the next call.
                     let is_current = response.age.is_none();
-                    let (allows_burst, has_changes) =
-                        (response.allows_burst, !response.changed.is_empty());
+                    let allows_burst = response.allows_burst;
+                    let has_changes = !response.changed.is_empty();
                     // A response has a size limit, so only an empty one proves that nothing is left.
                     let is_complete = !has_changes && !response.has_other_digest;
                     self.apply_subscription_response(&request, response);
@@ -200,7 +202,8 @@ impl CatalogCache {
     async fn write_cache_file(&self) -> Result<(), String> {
         let Some(file) = self.shared.file.clone() else { return Ok(()) };
         let needs_snapshot = lock(&file).needs_snapshot();
-        let (now, servers) = (self.now(), self.shared.route.servers());
+        let now = self.now();
+        let servers = self.shared.route.servers();
         let unwritten =
             lock(&self.shared.state).take_pending_file_write(needs_snapshot, now, servers);
         let written =

@@ -161,7 +161,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn rate_limit_applies_per_address_and_window() {
         let limiter = EnrolmentRateLimiter::default();
-        let (busy, other) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let busy = IpAddr::from([10, 0, 0, 1]);
+        let other = IpAddr::from([10, 0, 0, 2]);
         assert_eq!((0..150).filter(|_| limiter.try_admit(busy)).count(), 100);
         assert!(limiter.try_admit(other));
         tokio::time::advance(RATE_WINDOW).await;

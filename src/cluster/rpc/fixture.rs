@@ -109,7 +109,8 @@ impl RpcTestNetwork {
         http: Option<Arc<dyn HttpConnectionHandler>>,
     ) -> TestRpcServer {
         let address = server_address(number);
-        let (handler, stop) = (Arc::new(ScriptedHandler::default()), CancellationToken::new());
+        let handler = Arc::new(ScriptedHandler::default());
+        let stop = CancellationToken::new();
         let limiter = Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 100, 3));
         let options = RpcServerOptions {
             handshake_timeout: RPC_HANDSHAKE_TIMEOUT,
@@ -121,7 +122,8 @@ impl RpcTestNetwork {
         let listener = self.dialer.listen(address);
         let mut server = JoinSet::new();
         server.spawn(serve_streams(listener, handler.clone(), options, stop.clone()));
-        let (client, server) = (Arc::clone(&self.client), tokio::sync::Mutex::new(server));
+        let client = Arc::clone(&self.client);
+        let server = tokio::sync::Mutex::new(server);
         TestRpcServer { address, client, handler, stop, server }
     }
 
@@ -294,7 +296,8 @@ impl RpcHandler for ScriptedHandler {
         let running = RunningCallGuard(self);
         Box::pin(async move {
             let _running = running;
-            let (to, reason) = (SocketAddr::from(([10, 0, 0, 9], 8300)), "gone".to_owned());
+            let to = SocketAddr::from(([10, 0, 0, 9], 8300));
+            let reason = "gone".to_owned();
             if let Some(ms) = text.strip_prefix("wait ") {
                 sleep(Duration::from_millis(ms.trim_end().parse().unwrap())).await;
             }

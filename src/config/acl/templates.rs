@@ -31,7 +31,8 @@ pub fn parse_templated_policies(path: &str, text: &str) -> Result<Vec<TemplatedP
                 let name = read_name_variable(block).ok_or_else(|| {
                     format!("{path}: {template:?} must be a block with only the string `Name`")
                 })?;
-                let (template, name) = (template.to_owned(), name.to_owned());
+                let template = template.to_owned();
+                let name = name.to_owned();
                 policies.push(TemplatedPolicy { template, name, datacenters: Vec::new() });
             }
         }

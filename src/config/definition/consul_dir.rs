@@ -52,7 +52,8 @@ pub fn describe_skipped_consul_files(dir: &Path) -> Vec<String> {
     let mut messages = Vec::new();
     for parent in ["", "serf", "services", "checks"] {
         for entry in fs::read_dir(dir.join(parent)).into_iter().flatten().flatten() {
-            let (path, name) = (entry.path(), entry.file_name());
+            let path = entry.path();
+            let name = entry.file_name();
             let hint = match (parent, name.to_str().unwrap_or_default()) {
                 ("", "node-id" | "acl-tokens.json" | "serf" | "services" | "checks")
                 | ("serf", "local.keyring" | "remote.keyring")

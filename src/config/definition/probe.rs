@@ -180,7 +180,8 @@ fn read_interval_probe(
         "udp" => Some(Probe::Udp { address: target, timing }),
         "grpc" => {
             let (address, service) = target.split_once('/').unwrap_or((&target, ""));
-            let (address, service) = (address.to_owned(), service.to_owned());
+            let address = address.to_owned();
+            let service = service.to_owned();
             Some(Probe::Grpc {
                 address,
                 service,

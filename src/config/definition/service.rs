@@ -300,7 +300,8 @@ pub(crate) fn read_locality(
     parent: &ConfigValue,
 ) -> Option<Arc<Locality>> {
     let value = parent.get("locality")?;
-    let (region, zone) = (read::get_str(value, "region"), read::get_str(value, "zone"));
+    let region = read::get_str(value, "region");
+    let zone = read::get_str(value, "zone");
     if region.is_empty() && !zone.is_empty() {
         // Not an error, because versions before 0.4.0 accept any locality.
         diagnostics.warn(&value.location, "`locality` is ignored: it has a zone but no region");

@@ -121,10 +121,8 @@ fn parse_tsig_key(
             )
             .with_hint("`lictor keygen` prints one")
         })?;
-    let (transfer, notify) = (
-        parse_string_list(value, "transfer", parse_domain_name)?,
-        parse_string_list(value, "notify", parse_socket_addr)?,
-    );
+    let transfer = parse_string_list(value, "transfer", parse_domain_name)?;
+    let notify = parse_string_list(value, "notify", parse_socket_addr)?;
     let update = labeled_blocks(value, "update")
         .iter()
         .map(parse_update_permission)

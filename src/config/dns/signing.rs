@@ -62,7 +62,8 @@ impl SigningConfig {
             loaded.zones.iter().map(|(path, zone)| (zone.folded_apex(), (path, zone))).collect();
         let mut signed = SignedZones::new();
         for (apex, block) in &self.zones {
-            let (keys, previous) = (block.load_keys(), previous.get(apex));
+            let keys = block.load_keys();
+            let previous = previous.get(apex);
             let error = |cause: String| {
                 ConfigError::at(&block.location, format!("cannot sign `{apex}`{cause}"))
             };

@@ -158,7 +158,8 @@ fn parse_command(command: &str) -> Result<JoinProvider, String> {
 }
 
 fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, String> {
-    let (mut pairs, mut rest) = (Vec::<(String, String)>::new(), text.trim());
+    let mut pairs = Vec::<(String, String)>::new();
+    let mut rest = text.trim();
     while !rest.is_empty() {
         let (key, after) = split_word(rest, |c| c.is_whitespace() || c == '=')?;
         let after = after
@@ -189,7 +190,8 @@ fn split_word(text: &str, is_delimiter: fn(char) -> bool) -> Result<(String, &st
         let (word, rest) = text.split_at(text.find(is_delimiter).unwrap_or(text.len()));
         return Ok((word.to_owned(), rest.trim_start()));
     };
-    let (mut word, mut chars) = (String::new(), quoted.chars());
+    let mut word = String::new();
+    let mut chars = quoted.chars();
     loop {
         match chars.next() {
             None => return Err("a double quote is not closed".to_owned()),

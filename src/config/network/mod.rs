@@ -323,8 +323,8 @@ pub(crate) fn render_template_or_report_error<'a>(
     let error = match template::render_template(text, diagnostics.interfaces()) {
         Ok(rendered) if !rendered.trim().is_empty() => return Some(Cow::Owned(rendered)),
         Ok(_) => {
-            let (text, interfaces) =
-                (truncate_template_for_display(text), diagnostics.interfaces());
+            let text = truncate_template_for_display(text);
+            let interfaces = diagnostics.interfaces();
             let text = format!("`{label}`: `{text}` yields no address; this host has {interfaces}");
             ConfigError::at(location, text)
                 .with_hint("select one of these interfaces, or write a literal address")

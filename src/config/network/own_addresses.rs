@@ -166,8 +166,8 @@ mod tests {
             config.render_service_addresses(&interfaces);
             let service =
                 |index: usize| config.services[index].address.as_ref().unwrap().to_string();
-            let (tagged, wan) =
-                (&config.tagged_addresses, &config.services[0].tagged_addresses["wan"]);
+            let tagged = &config.tagged_addresses;
+            let wan = &config.services[0].tagged_addresses["wan"];
             assert_eq!(
                 [&config.bind_addr.to_string(), &tagged["a"], &service(0), &wan.address],
                 ["10.0.0.2"; 4]

@@ -79,7 +79,8 @@ pub(crate) fn report_auto_config(
     if let Some(field) = fields.rfind(|field| field.key.eq_ignore_ascii_case("enabled"))
         && field.value.kind == ValueKind::Bool(true)
     {
-        let (location, text) = (&field.value.location, "`auto_config` is not supported");
+        let location = &field.value.location;
+        let text = "`auto_config` is not supported";
         let hint = "use a join token (`lictor help invite`) or `auto_encrypt`";
         if purpose == LoadPurpose::Validation {
             diagnostics.report(ConfigError::at(location, text).with_hint(hint), "");

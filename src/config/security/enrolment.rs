@@ -116,7 +116,9 @@ pub fn read_credentials(data_dir: &Path) -> io::Result<Option<AgentCredentials>>
     };
     serde_json::from_slice(&bytes).map(Some).map_err(|error| {
         // Omit serde's message, because it may quote a secret.
-        let (path, line, column) = (path.display(), error.line(), error.column());
+        let path = path.display();
+        let line = error.line();
+        let column = error.column();
         let text = format!("{path}:{line}:{column}: the identity file is damaged");
         io::Error::new(io::ErrorKind::InvalidData, text)
     })
@@ -300,7 +302,8 @@ fn read_token_file(path: &Path) -> Result<String, String> {
 fn read_certificate_ttl(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Duration {
     let ttl = read::get_duration(root, "certificate_ttl").unwrap_or(CERTIFICATE_TTL_DEFAULT);
     if !(CERTIFICATE_TTL_MIN..=CERTIFICATE_TTL_MAX).contains(&ttl) {
-        let (min, max) = (GoDuration(CERTIFICATE_TTL_MIN), GoDuration(CERTIFICATE_TTL_MAX));
+        let min = GoDuration(CERTIFICATE_TTL_MIN);
+        let max = GoDuration(CERTIFICATE_TTL_MAX);
         let text = format!("`certificate_ttl` must be between {min} and {max}");
         report_error_at_key(diagnostics, root, "certificate_ttl", &text);
     }

@@ -307,7 +307,8 @@ impl<'a> TlsLayers<'a> {
     fn read_key_exchange_groups(&self, diagnostics: &mut Diagnostics) -> Vec<u16> {
         let key = "tls_ecdh_curves";
         let Some(object) = self.find_block_with_key(key) else { return Vec::new() };
-        let (mut groups, mut unsupported) = (Vec::new(), Vec::new());
+        let mut groups = Vec::new();
+        let mut unsupported = Vec::new();
         for name in read::get_str(object, key).split(',').map(str::trim) {
             let group = KEY_EXCHANGE_GROUPS
                 .into_iter()

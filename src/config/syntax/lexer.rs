@@ -92,7 +92,8 @@ pub(crate) fn extract_comments(
     text: &str,
 ) -> Result<Vec<HclComment>, ConfigError> {
     let mut lexer = HclLexer { source, text, lines: LineIndex::new(text), offset: 0 };
-    let (mut comments, mut depth) = (Vec::new(), 0_usize);
+    let mut comments = Vec::new();
+    let mut depth = 0_usize;
     loop {
         let end_of_token = lexer.offset;
         while let Some(range) = lexer.scan_comment()? {
@@ -161,7 +162,8 @@ impl<'a> HclLexer<'a> {
     /// Skips whitespace, then consumes a comment if there is one and returns its byte range.
     fn scan_comment(&mut self) -> Result<Option<Range<usize>>, ConfigError> {
         self.take_while(|c| matches!(c, ' ' | '\t' | '\r' | '\n'));
-        let (start, rest) = (self.offset, self.rest());
+        let start = self.offset;
+        let rest = self.rest();
         if rest.starts_with('#') || rest.starts_with("//") {
             self.take_while(|c| c != '\n');
         } else if rest.starts_with("/*") {

@@ -70,7 +70,8 @@ fn join_token_takes_precedence_over_init() {
 
 #[test]
 fn contradictions_fail_before_and_after_enrolment() {
-    let (new, enrolled) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let new = tempfile::tempdir().unwrap();
+    let enrolled = tempfile::tempdir().unwrap();
     write_identity(enrolled.path(), false);
     for setting in [
         "run_without_protection = true",
@@ -159,7 +160,8 @@ fn auto_encrypt_client_needs_no_certificate_file() {
     let hcl = r#"ca_file = "ca.pem" verify_incoming = true ports { https = 8501 }
         auto_encrypt { tls = true dns_san = ["a.test"] ip_san = ["10.0.0.1"] }"#;
     let loaded = load(&sources(dir.path(), hcl)).unwrap();
-    let (dns_san, ip_san) = (vec!["a.test".to_owned()], vec!["10.0.0.1".parse().unwrap()]);
+    let dns_san = vec!["a.test".to_owned()];
+    let ip_san = vec!["10.0.0.1".parse().unwrap()];
     assert_eq!(loaded.config.tls.issuance, Issuance::AutoEncryptClient { dns_san, ip_san });
     assert!(loaded.config.tls.verify_outgoing);
     assert_eq!((loaded.config.ports.https, loaded.warnings.len()), (Some(8501), 0));

@@ -131,7 +131,8 @@ fn errors_of_all_files_are_reported_together() {
 #[test]
 fn file_that_is_named_twice_is_read_once_at_its_last_position() {
     let dir = tempfile::tempdir().unwrap();
-    let (all, file) = (dir.path().to_owned(), dir.path().join("a.hcl"));
+    let all = dir.path().to_owned();
+    let file = dir.path().join("a.hcl");
     fs::write(&file, "service { name = \"web\" }\ndatacenter = \"a\"").unwrap();
     fs::write(dir.path().join("b.hcl"), "datacenter = \"b\"").unwrap();
     let same = all.join(".");

@@ -19,7 +19,8 @@ use crate::{ConfigSources, FlagSetting};
 #[test]
 fn manual_tables_match_setting_rows() {
     let page = read_manual_page("configuration");
-    let (mut section, mut paragraphs) = ("", Vec::new());
+    let mut section = "";
+    let mut paragraphs = Vec::new();
     for paragraph in page.split("\n\n") {
         section = paragraph.strip_prefix("## ").unwrap_or(section);
         let mut rows = ROWS.iter().filter(|row| row.section == section).peekable();
@@ -36,8 +37,9 @@ fn manual_tables_match_setting_rows() {
                 AppliesOn::Reload => " yes |",
                 AppliesOn::TlsReload => " TLS only |",
             };
-            let (key, value_type, default) =
-                (row.key, manual_type_name(row.value_type), row.default);
+            let key = row.key;
+            let value_type = manual_type_name(row.value_type);
+            let default = row.default;
             write!(schema, "\n| `{key}` | {value_type} | {default} |{reload}{} |", row.description)
                 .unwrap();
         }
@@ -73,7 +75,8 @@ fn manual_defaults_match_actual_defaults() {
     let mut tried = 0;
     for line in page.lines().filter(|line| parse_table_row(line).is_some()) {
         let cells: Vec<&str> = line.split(" | ").collect();
-        let (key, default) = (cells[0].trim_matches(['|', ' ', '`']), cells[2]);
+        let key = cells[0].trim_matches(['|', ' ', '`']);
+        let default = cells[2];
         let literal = default.strip_prefix('`').and_then(|text| text.strip_suffix('`'));
         let number = Some(default).filter(|text| text.bytes().all(|byte| byte.is_ascii_digit()));
         // Test only literal defaults that a flag can set. Skip a default that is the name of

@@ -21,7 +21,8 @@ fn zone_text(hosts: usize) -> String {
 fn render_zones(loaded: &LoadedZones, base_dir: &Path) -> String {
     let mut output = String::new();
     for (path, zone) in &loaded.zones {
-        let (path, apex) = (path.display(), format_name(zone.apex()));
+        let path = path.display();
+        let apex = format_name(zone.apex());
         writeln!(output, "{path}: {apex}, {} names", zone.name_count()).unwrap();
     }
     for warning in &loaded.warnings {

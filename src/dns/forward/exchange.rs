@@ -35,7 +35,8 @@ pub(in crate::forward) async fn exchange_with_recursor(
         // Boxed, so that this rare case does not enlarge every query in flight.
         return Box::pin(timeout(time_limit, exchange_tcp(recursor, sent_query))).await?;
     }
-    let (socket, mut wrong_replies) = (sockets.connect(recursor)?, 0);
+    let socket = sockets.connect(recursor)?;
+    let mut wrong_replies = 0;
     // Retransmit the query once in case of packet loss. The ID, letter case and source port stay
     // the same, so an attacker who forges replies gets no second set of values to hit.
     for _ in 0..2 {

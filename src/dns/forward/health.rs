@@ -38,7 +38,8 @@ pub(in crate::forward) enum RecursorDefect {
 
 impl RecursorHealth {
     pub(in crate::forward) fn new() -> Self {
-        let (expected, latest) = (ProbeOutcome::Error, ProbeOutcome::NoReply);
+        let expected = ProbeOutcome::Error;
+        let latest = ProbeOutcome::NoReply;
         Self { expected, latest, failed_probes: 0, has_answered_client: false }
     }
 

@@ -117,7 +117,8 @@ pub(in crate::forward) fn confirm_failure(
     if lock(&upstreams.selector).replace_suspicion(recursor, true) {
         return;
     }
-    let (forwarder, upstreams) = (Arc::clone(shared), Arc::clone(upstreams));
+    let forwarder = Arc::clone(shared);
+    let upstreams = Arc::clone(upstreams);
     shared.spawn(async move {
         let is_responding = is_responding(&upstreams, recursor).await;
         let mut selector = lock(&upstreams.selector);

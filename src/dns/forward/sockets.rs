@@ -20,7 +20,8 @@ pub(in crate::forward) struct SocketPool(Mutex<Vec<(Domain, UdpSocket)>>);
 impl SocketPool {
     /// Returns a socket that receives only from `recursor`.
     pub(in crate::forward) fn connect(&self, recursor: SocketAddr) -> io::Result<UdpSocket> {
-        let (domain, idle) = (Domain::for_address(recursor), lock(&self.0).pop());
+        let domain = Domain::for_address(recursor);
+        let idle = lock(&self.0).pop();
         let socket = match idle.filter(|it| it.0 == domain) {
             Some((_, socket)) => socket,
             None => {
@@ -57,9 +58,10 @@ mod tests {
 
     #[tokio::test]
     async fn each_query_gets_a_new_port_and_no_earlier_datagram() {
-        let (pool, recursor) =
-            (SocketPool::default(), UdpSocket::bind("127.0.0.1:0").await.unwrap());
-        let (address, mut ports) = (recursor.local_addr().unwrap(), BTreeSet::new());
+        let pool = SocketPool::default();
+        let recursor = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = recursor.local_addr().unwrap();
+        let mut ports = BTreeSet::new();
         for number in 0..40_u8 {
             let socket = pool.connect(address).unwrap();
             let source = socket.local_addr().unwrap();

@@ -114,7 +114,8 @@ impl Upstreams {
 
     /// Returns whether a query with the same name and type is in flight, ignoring its flags.
     pub(in crate::forward) fn is_in_flight(&self, query: &UpstreamQuery) -> bool {
-        let (in_flight, mut query) = (lock(&self.in_flight), query.clone());
+        let in_flight = lock(&self.in_flight);
+        let mut query = query.clone();
         [(false, false), (false, true), (true, false), (true, true)].into_iter().any(|flags| {
             (query.dnssec_ok, query.checking_disabled) = flags;
             in_flight.contains_key(&query)
@@ -172,7 +173,8 @@ async fn fetch_and_cache_answer(
     guard: InFlightGuard,
     result_sender: watch::Sender<Option<UpstreamResult>>,
 ) {
-    let (upstreams, query) = (&guard.upstreams, &guard.query);
+    let upstreams = &guard.upstreams;
+    let query = &guard.query;
     let started = Instant::now();
     let fetched = match query_recursors_in_order(&shared, upstreams, query).await {
         Ok((answer, fallback)) => {
@@ -208,10 +210,12 @@ async fn query_recursors_in_order(
     let now = || shared.clock.now();
     let candidates =
         lock(&upstreams.selector).candidates_in_query_order(now(), &mut lock(&shared.rng));
-    let (mut failure, mut negative) = (UpstreamError::Unreachable, None);
+    let mut failure = UpstreamError::Unreachable;
+    let mut negative = None;
     // A recursor without a working upstream gets only a head start, which suffices for its own names.
     // Its answer is still awaited if no later recursor has a positive one.
-    let (mut untried, mut pending) = (candidates.into_iter(), FuturesUnordered::new());
+    let mut untried = candidates.into_iter();
+    let mut pending = FuturesUnordered::new();
     loop {
         let next = untried.next().filter(|_| negative.is_none() && Instant::now() < deadline);
         pending.extend(next.map(|it| async move {

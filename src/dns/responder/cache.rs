@@ -182,7 +182,8 @@ impl AnswerCache {
         query: &Question<'_>,
         context: &QueryContext<'_>,
     ) -> Option<(&EncodedAnswer, Option<&LookupName>)> {
-        let (question, view) = (&query.section, context.view);
+        let question = &query.section;
+        let view = context.view;
         let is_current = self.inputs.as_ref().is_some_and(|(config, zones, acl)| {
             Arc::ptr_eq(config, context.config)
                 && zones.as_ptr() == Arc::as_ptr(context.zones)
@@ -193,7 +194,8 @@ impl AnswerCache {
             self.answers.clear();
             self.share.update(0);
             self.denials = SharedDenials::default();
-            let (config, zones) = (Arc::clone(context.config), Arc::downgrade(context.zones));
+            let config = Arc::clone(context.config);
+            let zones = Arc::downgrade(context.zones);
             self.inputs = Some((config, zones, context.acl.clone()));
         }
         if context.catalog_error().is_some() {

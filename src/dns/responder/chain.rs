@@ -51,7 +51,8 @@ pub(super) fn build_answer_and_follow_cnames(
     rng: &mut fastrand::Rng,
     observer: &mut impl LookupObserver,
 ) -> (Answer, Option<CacheDependency>) {
-    let (client, context) = (DnsClient::from_question(question), answer_context.context);
+    let client = DnsClient::from_question(question);
+    let context = answer_context.context;
     let (mut answer, mut dependency) =
         build_answer_for_name(answer_context, outcome, rng, observer);
     if !answer.hosts.is_empty() {
@@ -372,7 +373,8 @@ fn add_host_glue(answer: &mut Answer, host: &WireName, lookups: Vec<Vec<AnswerRe
             // since the lookups may have been cached at different times.
             let data =
                 |set: &AdditionalSet| set.records.iter().map(|(_, data)| data.clone()).collect();
-            let (owner, new_data): (_, Vec<RecordData>) = (&set.owner, data(&set));
+            let owner = &set.owner;
+            let new_data: Vec<RecordData> = data(&set);
             let is_duplicate =
                 |context: &AdditionalSet| context.owner == *owner && new_data == data(context);
             if !answer.additional_sets.iter().any(is_duplicate) {

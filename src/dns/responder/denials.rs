@@ -48,8 +48,8 @@ impl RecentDenials {
         let key = (question.name.folded(), u16::from(question.qtype));
         let hash = FixedState::default().hash_one(key);
         self.0.resize(FINGERPRINTS, 0);
-        let (slot, fingerprint) =
-            (self.0.get_mut(hash as usize % FINGERPRINTS), (hash >> 32) as u32);
+        let slot = self.0.get_mut(hash as usize % FINGERPRINTS);
+        let fingerprint = (hash >> 32) as u32;
         slot.is_some_and(|slot| std::mem::replace(slot, fingerprint) == fingerprint)
     }
 }
@@ -74,7 +74,8 @@ impl DenialKey {
         kind: DenialKind,
         AnswerContext { question, target, context }: &AnswerContext<'_>,
     ) -> Option<Self> {
-        let (name, config) = (&question.name, context.config);
+        let name = &question.name;
+        let config = context.config;
         let MatchedZone::Domain(domain) = target.zone else { return None };
         // The SOA record contains `ns.DOMAIN` and `hostmaster.DOMAIN`. At or below those, it would be
         // compressed to point at labels that other query names lack.

@@ -139,7 +139,8 @@ impl<'a> QueryContext<'a> {
         let settings = &self.config.settings;
         let policy: &SelectionPolicy =
             self.upstream.forwarding_agent_policy().unwrap_or(&settings.selection);
-        let (acl, only_passing) = (self.acl, settings.only_passing);
+        let acl = self.acl;
+        let only_passing = settings.only_passing;
         InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy }
     }
 
@@ -246,8 +247,9 @@ pub fn respond(
         Ok(question) => question,
         Err(QueryParseError::Ignored) => return QueryDisposition::Ignore,
         Err(QueryParseError::Bad(query)) => {
-            let (header, section, edns) =
-                (query.header, query.question.as_ref(), query.edns.as_ref());
+            let header = query.header;
+            let section = query.question.as_ref();
+            let edns = query.edns.as_ref();
             let envelope = ResponseEnvelope { header, question: section, edns, incoming, context };
             return QueryDisposition::Reply(write_uncached_answer(
                 &envelope,
@@ -257,7 +259,8 @@ pub fn respond(
             ));
         }
     };
-    let (section, edns) = (Some(&question.section), question.edns.as_ref());
+    let section = Some(&question.section);
+    let edns = question.edns.as_ref();
     let envelope =
         ResponseEnvelope { header: question.header, question: section, edns, incoming, context };
     if let Some(answer) = answer_if_denied_or_chaos(&question, context, incoming) {
@@ -291,7 +294,8 @@ fn respond_with_lookup(
     worker: &mut DnsWorker,
     out: &mut Vec<u8>,
 ) -> QueryDisposition {
-    let (section, context) = (&question.section, envelope.context);
+    let section = &question.section;
+    let context = envelope.context;
     let DnsWorker { rng, recorder, cache, scratch } = worker;
     let mut observer = ConsumerObserver { recorder: recorder.as_mut(), envelope, name: None };
     if let Some((encoded, name)) = cache.as_mut().and_then(|cache| cache.get(question, context)) {

@@ -23,7 +23,8 @@ pub(super) fn pick_next_shuffled_index(
 fn pick_weighted(remaining: &[u32], weights: &[u32], rng: &mut fastrand::Rng) -> Option<usize> {
     let weight = |index: &u32| u64::from(weights.get(*index as usize).copied().unwrap_or(0));
     let total: u64 = remaining.iter().map(weight).sum();
-    let (threshold, mut sum) = ((0 < total).then(|| rng.u64(..total))?, 0);
+    let threshold = (0 < total).then(|| rng.u64(..total))?;
+    let mut sum = 0;
     remaining.iter().position(|index| {
         sum += weight(index);
         threshold < sum

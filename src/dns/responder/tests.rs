@@ -155,15 +155,18 @@ fn check(view: &View, name: &str, qtype: &str, expected: &Expect) {
 
 #[test]
 fn cached_answers_follow_overlays_with_the_same_revision() {
-    let (view, config) = (view_with_instances(3), Arc::new(ResponderConfig::new(test_config())));
+    let view = view_with_instances(3);
+    let config = Arc::new(ResponderConfig::new(test_config()));
     let without_node = |id| {
-        let (mut overlay, node) = (view.to_overlay(id), NodeName::new(&format!("n{id}")).unwrap());
+        let mut overlay = view.to_overlay(id);
+        let node = NodeName::new(&format!("n{id}")).unwrap();
         let removal = Deregistration { node, target: DeregistrationTarget::Node };
         overlay_own_commands(&mut overlay, &[Command::Deregister(removal)], Now(0));
         overlay
     };
     let bytes = build_query("web.service.consul", "A", &QueryOptions::default(), 7).unwrap();
-    let (transport, source) = (DnsTransport::Udp, client_address(5353));
+    let transport = DnsTransport::Udp;
+    let source = client_address(5353);
     let incoming = IncomingQuery { bytes: &bytes, transport, source };
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
     for view in [&view, &without_node(1), &without_node(2), &view] {
@@ -173,18 +176,22 @@ fn cached_answers_follow_overlays_with_the_same_revision() {
 
 #[test]
 fn cached_answers_follow_published_changes() {
-    let (mut catalog, (publisher, reader)) = (Catalog::default(), view_channel());
-    let (mut rng, config) =
-        (fastrand::Rng::with_seed(1), Arc::new(ResponderConfig::new(test_config())));
-    let (mut worker, names) = (DnsWorker::new(rng.fork()), ["web", "api", "cache"]);
+    let mut catalog = Catalog::default();
+    let (publisher, reader) = view_channel();
+    let mut rng = fastrand::Rng::with_seed(1);
+    let config = Arc::new(ResponderConfig::new(test_config()));
+    let mut worker = DnsWorker::new(rng.fork());
+    let names = ["web", "api", "cache"];
     for revision in 1..400 {
-        let (node, name) = (["n1", "n2"][rng.usize(..2)], names[rng.usize(..3)]);
+        let node = ["n1", "n2"][rng.usize(..2)];
+        let name = names[rng.usize(..3)];
         let address = ["10.0.0.1", "10.0.0.2", "2001:db8::1"][rng.usize(..3)];
         let node = NodeName::new(node).unwrap();
         let command = if rng.u8(..8) == 0 {
             Command::Deregister(Deregistration::of_node(node))
         } else {
-            let (id, address) = (String::new(), Address::new(address).unwrap());
+            let id = String::new();
+            let address = Address::new(address).unwrap();
             let (tagged_addresses, meta) = Default::default();
             let info = NodeAttributes { id, address, tagged_addresses, meta, locality: None };
             let service = Some(Service { port: rng.u16(1..), ..test_service(name) });
@@ -201,7 +208,8 @@ fn cached_answers_follow_published_changes() {
         for qtype in ["A", "AAAA", "SRV"] {
             let name = format!("{}.service.consul", names[rng.usize(..3)]);
             let bytes = build_query(&name, qtype, &QueryOptions::default(), 7).unwrap();
-            let (transport, source) = (DnsTransport::Udp, client_address(5353));
+            let transport = DnsTransport::Udp;
+            let source = client_address(5353);
             let incoming = IncomingQuery { bytes: &bytes, transport, source };
             respond_and_compare(&query_context(&reader.load(), &config), &incoming, &mut worker, 1)
                 .unwrap();
@@ -252,7 +260,8 @@ fn soa_serial_counts_changes_not_revisions() {
 #[test]
 fn udp_query_from_port_zero_is_ignored() {
     let bytes = build_query("consul", "SOA", &QueryOptions::default(), 7).unwrap();
-    let (view, config) = (view_with_instances(0), Arc::new(ResponderConfig::new(test_config())));
+    let view = view_with_instances(0);
+    let config = Arc::new(ResponderConfig::new(test_config()));
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
     let mut check = |transport, port| {
         let incoming = IncomingQuery { bytes: &bytes, transport, source: client_address(port) };
@@ -281,7 +290,8 @@ fn answer_of_a_deleted_service_leaves_the_cache() {
         let _ = respond(&context, &incoming, &mut worker, &mut Vec::new());
         worker.cache.as_ref().unwrap().entry_count()
     };
-    let (with_service, without) = (view_with_instances(3), view_with_instances(0));
+    let with_service = view_with_instances(3);
+    let without = view_with_instances(0);
     assert_eq!(count_entries_after("web.service.consul", &with_service, 1_000), 1);
     assert_eq!(count_entries_after("other.service.consul", &without, 1_001), 1);
     assert_eq!(count_entries_after("other.service.consul", &without, 2_000), 0);
@@ -293,12 +303,15 @@ fn only_repeated_unknown_services_are_cached_until_they_are_registered() {
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
     let mut ask = |name: &str, view: &View| {
         let bytes = build_query(name, "A", &QueryOptions::default(), 7).unwrap();
-        let (transport, source, mut reply) = (DnsTransport::Udp, client_address(53), Vec::new());
+        let transport = DnsTransport::Udp;
+        let source = client_address(53);
+        let mut reply = Vec::new();
         let incoming = IncomingQuery { bytes: &bytes, transport, source };
         let _ = respond(&query_context(view, &config), &incoming, &mut worker, &mut reply);
         (text::format_message(&reply), worker.cache.as_ref().unwrap().entry_count())
     };
-    let (with_service, without) = (view_with_instances(1), view_with_instances(0));
+    let with_service = view_with_instances(1);
+    let without = view_with_instances(0);
     for number in 0..50_000 {
         assert_eq!(ask(&format!("n{number}.service.consul"), &without).1, 0);
     }
@@ -527,7 +540,8 @@ fn count_allocations(view: &View, name: &str, qtype: &str) -> (u64, u64) {
 
 #[test]
 fn lookups_of_services_are_recorded() {
-    let (view, config) = (view_with_instances(3), Arc::new(ResponderConfig::new(test_config())));
+    let view = view_with_instances(3);
+    let config = Arc::new(ResponderConfig::new(test_config()));
     let log = Arc::<ConsumerLog>::default();
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
     worker.recorder = Some(LookupRecorder::new(Arc::clone(&log), LookupProtocol::Dns));

@@ -57,8 +57,8 @@ pub fn format_answer_rdata(message: &[u8]) -> Option<Vec<String>> {
 pub fn normalize_for_comparison(formatted: &str) -> String {
     let mut lines: Vec<String> = formatted.lines().map(replace_soa_serial).collect();
     lines.sort_by(|left, right| {
-        let (left_section, right_section) =
-            (section_of_formatted_line(left), section_of_formatted_line(right));
+        let left_section = section_of_formatted_line(left);
+        let right_section = section_of_formatted_line(right);
         // The sort is stable, so header lines and CNAME chains keep their order.
         left_section.cmp(&right_section).then_with(|| {
             let keeps_order = left_section == TextSection::Head
@@ -161,7 +161,8 @@ fn format_edns(text: &mut String, edns: &Edns) {
     if flags.z != 0 {
         words.push(format!("{:#06x}", flags.z));
     }
-    let (version, size) = (edns.version(), edns.max_payload());
+    let version = edns.version();
+    let size = edns.max_payload();
     let _ = writeln!(
         text,
         "edns version {version}, udp {size}, flags {}",
@@ -188,7 +189,8 @@ fn format_edns(text: &mut String, edns: &Edns) {
 }
 
 fn format_question(query: &Query) -> String {
-    let (class, record_type) = (query.query_class(), type_mnemonic(query.query_type()));
+    let class = query.query_class();
+    let record_type = type_mnemonic(query.query_type());
     format!("{} {class} {record_type}", zone::format_name(query.name()))
 }
 
@@ -204,8 +206,10 @@ fn format_ede(data: &[u8]) -> String {
 }
 
 pub(super) fn format_record(record: &Record) -> String {
-    let (name, record_type) = (zone::format_name(&record.name), record.record_type());
-    let (ttl, class) = (record.ttl, record.dns_class);
+    let name = zone::format_name(&record.name);
+    let record_type = record.record_type();
+    let ttl = record.ttl;
+    let class = record.dns_class;
     let mnemonic = type_mnemonic(record_type);
     format!("{name} {ttl} {class} {mnemonic} {}", format_rdata(&record.data)).trim_end().to_owned()
 }

@@ -99,7 +99,8 @@ impl ZoneKey {
     pub fn format_ds_record(&self, zone: &str) -> Option<String> {
         let apex = parse_zone_name(zone).filter(|name| !name.is_root())?;
         let digest = self.dnskey.to_digest(&apex, DigestType::SHA256).ok()?;
-        let (algorithm, digest) = (u8::from(self.algorithm()), HEXUPPER.encode(digest.as_ref()));
+        let algorithm = u8::from(self.algorithm());
+        let digest = HEXUPPER.encode(digest.as_ref());
         Some(format!("{} IN DS {} {algorithm} 2 {digest}", folded_name(&apex), self.tag))
     }
 

@@ -84,7 +84,8 @@ fn canonicalize(
     serial: u32,
     served: &mut Vec<Record>,
 ) -> Result<RecordSet, SignError> {
-    let (record_type, ttl) = (set.record_type(), set.ttl().0);
+    let record_type = set.record_type();
+    let ttl = set.ttl().0;
     let mut distinct = BTreeSet::new();
     for data in set.data() {
         let data = with_serial(data, serial);

@@ -220,7 +220,8 @@ fn format_records(zone: &StaticZone, record_type: RecordType) -> String {
 /// Asserts that each RRset has either no signature, or a valid one by each key. Returns the RRsets
 /// without signatures.
 fn verify_signatures(zone: &StaticZone, key_count: usize) -> Vec<String> {
-    let (mut keys, mut signatures) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut keys = Vec::new();
+    let mut signatures = BTreeMap::<_, Vec<_>>::new();
     for (owner, set) in all_rrsets(zone) {
         for data in set.data() {
             let wire = wire_format(data, false);

@@ -143,7 +143,8 @@ impl<'z> ProofBuilder<'z, '_> {
 
     /// Adds the signatures of the SOA record in a negative answer.
     fn add_soa_signatures(&mut self) {
-        let (apex, ttl) = (self.zone.apex(), self.zone.negative_ttl());
+        let apex = self.zone.apex();
+        let ttl = self.zone.negative_ttl();
         let signatures = rrsigs_covering_type(&self.zone.tree().value, RecordType::SOA, apex, ttl);
         self.proof.authorities.extend(signatures);
     }
@@ -210,7 +211,8 @@ impl<'z> ProofBuilder<'z, '_> {
     fn add_nsec(&mut self, link: &'z NsecLink) {
         let record_type = if self.chain.is_nsec3() { RecordType::NSEC3 } else { RecordType::NSEC };
         let Some(set) = link.rrsets.get(record_type) else { return };
-        let (owner, ttl) = (&link.owner, set.ttl());
+        let owner = &link.owner;
+        let ttl = set.ttl();
         let authorities = &mut self.proof.authorities;
         if authorities.iter().any(|it| it.owner == *owner && it.data.record_type() == record_type) {
             return;

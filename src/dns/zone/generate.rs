@@ -241,7 +241,8 @@ impl GenerateSegment {
 
 /// Writes dot-separated hexadecimal digits, least significant first. `width` includes the dots.
 fn write_nibbles(number: u64, width: usize, case: HexCase, line: &mut String) {
-    let (mut rest, mut left) = (number, width);
+    let mut rest = number;
+    let mut left = width;
     loop {
         let _ = match case {
             HexCase::Lower => write!(line, "{:x}", rest & 15),

@@ -71,7 +71,8 @@ impl<'t> ZoneLexer<'t> {
         let mut entry = ZoneEntry::default();
         let mut first_error: Option<ZoneSyntaxError> = None;
         // Nested parentheses have no extra meaning, but must be balanced.
-        let (mut depth, mut opened) = (0_usize, 0_usize);
+        let mut depth = 0_usize;
+        let mut opened = 0_usize;
         let mut line = self.position;
         loop {
             let start = self.position;

@@ -39,7 +39,8 @@ pub(super) fn format_loc(bytes: &[u8]) -> Option<String> {
     let longitude = format_angle(u32::from_be_bytes(*longitude), 180, ["E", "W"])?;
     let altitude = u64::from(u32::from_be_bytes(*altitude));
     let sign = if altitude < SEA_LEVEL { "-" } else { "" };
-    let (metres, part) = (altitude.abs_diff(SEA_LEVEL) / 100, altitude.abs_diff(SEA_LEVEL) % 100);
+    let metres = altitude.abs_diff(SEA_LEVEL) / 100;
+    let part = altitude.abs_diff(SEA_LEVEL) % 100;
     let sizes: Option<Vec<String>> =
         sizes.iter().map(|size| format_size_or_precision(*size)).collect();
     let sizes = sizes?.join(" ");
@@ -49,19 +50,23 @@ pub(super) fn format_loc(bytes: &[u8]) -> Option<String> {
 fn format_angle(angle: u32, degrees_max: u32, [positive, negative]: [&str; 2]) -> Option<String> {
     let total = angle.abs_diff(ANGLE_ZERO);
     let direction = if angle < ANGLE_ZERO { negative } else { positive };
-    let (degrees, minutes) = (total / DEGREE, total / 60_000 % 60);
-    let (seconds, thousandths) = (total / 1_000 % 60, total % 1_000);
+    let degrees = total / DEGREE;
+    let minutes = total / 60_000 % 60;
+    let seconds = total / 1_000 % 60;
+    let thousandths = total % 1_000;
     (total <= degrees_max * DEGREE)
         .then(|| format!("{degrees} {minutes} {seconds}.{thousandths:03} {direction}"))
 }
 
 /// Formats a size or precision in metres, with two decimals if it has a fractional part.
 fn format_size_or_precision(size: u8) -> Option<String> {
-    let (digit, power) = (u64::from(size >> 4), u32::from(size & 0xF));
+    let digit = u64::from(size >> 4);
+    let power = u32::from(size & 0xF);
     // RFC 1876 §2: the base and the exponent must each be in 0..=9.
     let is_size = digit <= 9 && power <= 9;
     let centimetres = digit * 10_u64.checked_pow(power)?;
-    let (metres, part) = (centimetres / 100, centimetres % 100);
+    let metres = centimetres / 100;
+    let part = centimetres % 100;
     let text = if part == 0 { format!("{metres}m") } else { format!("{metres}.{part:02}m") };
     is_size.then_some(text)
 }

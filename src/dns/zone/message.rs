@@ -15,7 +15,8 @@ use crate::zone::{decompress_rdata, field};
 pub fn decode_message(bytes: &[u8]) -> Option<Message> {
     let mut decoder = BinDecoder::new(bytes);
     let header = Header::read(&mut decoder).ok()?;
-    let (metadata, counts) = (header.metadata, header.counts);
+    let metadata = header.metadata;
+    let counts = header.counts;
     let mut message = Message::new(metadata.id, metadata.message_type, metadata.op_code);
     message.metadata = metadata;
     for _ in 0..counts.queries {

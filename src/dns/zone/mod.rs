@@ -162,10 +162,8 @@ pub fn parse_zone_file(
     reader.read(name, bytes, origin.cloned());
     let ZoneReader { sources, mut diagnostics, draft, .. } = reader;
     let zone = validate::build_zone(draft, &mut diagnostics);
-    let (warnings, anomalies) = (
-        sources.to_errors_with_locations(&diagnostics.warnings),
-        diagnostics.anomaly_report(&sources),
-    );
+    let warnings = sources.to_errors_with_locations(&diagnostics.warnings);
+    let anomalies = diagnostics.anomaly_report(&sources);
     match zone {
         Some(zone) => Ok(ParsedZone { zone, warnings, anomalies }),
         None => Err(ZoneParseError {

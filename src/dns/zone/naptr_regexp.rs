@@ -35,7 +35,9 @@ enum LastRegexToken {
 
 /// Returns the number of capture groups, or `None` if the pattern is invalid.
 fn validate_and_count_groups(mut rest: &[u8]) -> Option<u8> {
-    let (mut groups, mut open, mut last) = (0_u8, 0_u8, LastRegexToken::Start);
+    let mut groups = 0_u8;
+    let mut open = 0_u8;
+    let mut last = LastRegexToken::Start;
     while !rest.is_empty() {
         (last, rest) = match (rest, last) {
             ([b'\\', digit @ b'1'..=b'9', ..], _) if groups < digit - b'0' => return None,

@@ -13,7 +13,8 @@ use crate::zone::{rdata_rules, wire};
 /// which a dynamic update uses to delete an RRset, is returned as is.
 #[must_use]
 pub fn decompress_rdata(type_code: u16, message: &[u8], range: Range<usize>) -> Option<Vec<u8>> {
-    let (message, mut offset) = (message.get(..range.end)?, range.start);
+    let message = message.get(..range.end)?;
+    let mut offset = range.start;
     let mut data = Vec::with_capacity(range.len());
     let fields = if range.is_empty() { &[] } else { fields_through_last_name(type_code) };
     for field in fields {

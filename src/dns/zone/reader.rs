@@ -242,7 +242,8 @@ struct RecordHeader {
 }
 
 fn parse_record_header(tokens: &mut TokenCursor<'_, '_>) -> Result<RecordHeader, ZoneSyntaxError> {
-    let (mut ttl, mut has_class) = (None, false);
+    let mut ttl = None;
+    let mut has_class = false;
     loop {
         let token = tokens.expect_token("a type")?;
         if is_class(token.raw) {

@@ -210,7 +210,9 @@ impl SourceMap {
         marks: &BTreeSet<SourceMark>,
     ) -> impl Iterator<Item = (SourceMark, SourceLocation)> {
         let mut text = u32::MAX;
-        let (mut line, mut column, mut before) = (1_u32, 1_u32, 0_usize);
+        let mut line = 1_u32;
+        let mut column = 1_u32;
+        let mut before = 0_usize;
         marks.iter().filter_map(move |mark| {
             if mark.source != text {
                 (text, line, column, before) = (mark.source, 1, 1, 0);

@@ -91,7 +91,8 @@ fn is_valid_doh_path_template(path: &str) -> bool {
     let is_name = |name: &&str| {
         !name.is_empty() && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
     };
-    let (mut parts, mut names) = (path.split('{'), Vec::new());
+    let mut parts = path.split('{');
+    let mut names = Vec::new();
     let is_template = parts.next().is_some_and(|first| first.starts_with('/') && is_text(first))
         && parts.all(|part| {
             let Some((list, text)) = part.split_once('}') else { return false };

@@ -61,8 +61,8 @@ fn warn_if_bad_target(zone: &StaticZone, record: &RecordTarget, warnings: &mut D
     if record.name.is_root() || !zone.is_at_or_below_apex(&record.name) {
         return;
     }
-    let (mnemonic, target) =
-        (layout::format_type_code(record.type_code), format_name(&record.name));
+    let mnemonic = layout::format_type_code(record.type_code);
+    let target = format_name(&record.name);
     let found = zone.lookup(&record.name, RecordType::A);
     // The target must not be a CNAME (RFC 2181 §10.3, RFC 2782).
     if !found.cname_chain.is_empty() {

@@ -20,10 +20,11 @@ impl StaticZone {
     /// Builds a zone from generated records, with the same checks as for a file. Returns `None` if
     /// a check fails.
     pub(crate) fn from_records(records: Vec<Record>) -> Option<Self> {
-        let (mut draft, mut diagnostics) = (ZoneDraft::default(), ZoneDiagnostics::default());
+        let mut draft = ZoneDraft::default();
+        let mut diagnostics = ZoneDiagnostics::default();
         for Record { name, ttl, data, .. } in records {
-            let (type_code, mark) =
-                (data.record_type().into(), SourceMark { source: 0, offset: 0 });
+            let type_code = data.record_type().into();
+            let mark = SourceMark { source: 0, offset: 0 };
             let record = DraftRecord { type_code, ttl: Some(Ttl(ttl)), data, mark };
             draft.add(&name, record, &mut diagnostics);
         }

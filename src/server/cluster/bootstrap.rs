@@ -216,7 +216,8 @@ impl BootstrapCoordinator {
     async fn run_bootstrap_loop(&self) {
         let mut members = self.pool.clone();
         let mut logged = None;
-        let (mut leadership, mut last_event) = (self.raft.watch_leadership(), Instant::now());
+        let mut leadership = self.raft.watch_leadership();
+        let mut last_event = Instant::now();
         loop {
             self.check_for_successor().await;
             let others = self.remove_abandoned_servers().await;

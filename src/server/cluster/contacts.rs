@@ -28,7 +28,8 @@ struct Contact {
 impl AgentContacts {
     /// Records a call, and returns the signal that ends the wait of the caller's subscription.
     pub(super) fn record_call(&self, caller: SocketAddr) -> Arc<Notify> {
-        let (mut contacts, called_at) = (lock(&self.0), Instant::now());
+        let mut contacts = lock(&self.0);
+        let called_at = Instant::now();
         if let Some(contact) = contacts.get_mut(&caller) {
             contact.called_at = called_at;
             return Arc::clone(&contact.prompt);

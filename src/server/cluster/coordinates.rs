@@ -99,7 +99,8 @@ impl CoordinateReporter {
 
 /// Returns whether the coordinate has changed enough to affect RTT estimates noticeably.
 fn has_coordinate_moved(before: &Coordinate, after: &Coordinate) -> bool {
-    let (before, after) = (before.values(), after.values());
+    let before = before.values();
+    let after = after.values();
     let deltas = before.vec.iter().zip(&after.vec).map(|(before, after)| before - after);
     let shift = deltas.map(|delta| delta * delta).sum::<f64>().sqrt()
         + (before.height - after.height).abs()

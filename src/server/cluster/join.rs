@@ -110,8 +110,8 @@ impl PoolJoiner {
         let entries = self.settings.retry_join_entries().join(", ");
         let tries = u32::try_from(*retry_max).ok().filter(|tries| 0 < *tries);
         let deadline = tries.map(|tries| Instant::now() + retry_interval.saturating_mul(tries));
-        let (mut delays, mut warn_at) =
-            (backoff_delays(*retry_interval), Instant::now() + WARN_AFTER);
+        let mut delays = backoff_delays(*retry_interval);
+        let mut warn_at = Instant::now() + WARN_AFTER;
         loop {
             let reason = match self.try_join(discovery).await {
                 Ok(_) if !self.pool.is_lan_or_has_remote_member() => {
@@ -199,7 +199,8 @@ impl PoolJoiner {
     /// If the servers' IP addresses changed during a network partition, gossip alone could not
     /// reconnect the two sides.
     async fn join_missing_seeds_periodically(&self, discovery: &mut SeedDiscovery) {
-        let (mut known, mut delay) = (BTreeSet::new(), PARTITION_REPAIR_INTERVAL);
+        let mut known = BTreeSet::new();
+        let mut delay = PARTITION_REPAIR_INTERVAL;
         let mut pool = self.pool.clone();
         while self.pool.members().first().is_some_and(Member::is_server) {
             let attempt = async {

@@ -95,7 +95,8 @@ pub(crate) struct RpcEndpoint {
 impl RpcEndpoint {
     /// Creates an endpoint that advertises `address` with the ports of `sockets`.
     pub(crate) fn new(dialer: TcpDialer, address: IpAddr, sockets: &ClusterSockets) -> Self {
-        let (port, pool_port) = (sockets.rpc_port(), sockets.lan_port());
+        let port = sockets.rpc_port();
+        let pool_port = sockets.lan_port();
         let (on_disconnect, disconnects) = disconnects::disconnect_channel();
         // This agent sends this address to its RPC peers, so that they know which agent to probe if
         // the connection breaks. A client agent has no RPC port and sends its gossip port instead.
@@ -244,7 +245,8 @@ impl ClusterService {
     ) -> Result<Self, ServerError> {
         let ClusterContext { config, identity, catalog, .. } = context;
         let backend = &catalog.backend;
-        let (stop, stop_gossip) = (CancellationToken::new(), CancellationToken::new());
+        let stop = CancellationToken::new();
+        let stop_gossip = CancellationToken::new();
         let mut tasks = JoinSet::new();
         if identity.lost_address.is_some() {
             endpoint.client.set_local_ip(None);
@@ -263,8 +265,8 @@ impl ClusterService {
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
         let liveness = LivenessMonitor::new(context, &lan_pool, &endpoint, files);
         let external = ExternalAccess::new(context, &endpoint, files.checks);
-        let (mut rpc_limiter, shared_connections) =
-            (None, Arc::new(Semaphore::new(files.shared_connections)));
+        let mut rpc_limiter = None;
+        let shared_connections = Arc::new(Semaphore::new(files.shared_connections));
         if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
             let limiter = rpc_limit::start(
                 context,
@@ -308,11 +310,13 @@ impl ClusterService {
             _ => None,
         };
         let disconnects = Arc::new(endpoint.disconnects);
-        let (pool_handle, watched) = (lan_pool.clone(), backend.clone());
+        let pool_handle = lan_pool.clone();
+        let watched = backend.clone();
         group.spawn("broken connections", || {
             disconnects::probe_on_disconnect(disconnects, pool_handle, watched)
         });
-        let (relay_handler, backend) = (endpoint.relay_handler, backend.clone());
+        let relay_handler = endpoint.relay_handler;
+        let backend = backend.clone();
         Ok(Self {
             lan_pool,
             wan_pool: servers,
@@ -389,7 +393,9 @@ fn spawn_server_or_client_tasks(
     let bootstrap = Arc::new(BootstrapCoordinator::new(config, lan_pool, raft, responder));
     let role = ClusterRole::Server(Arc::clone(&bootstrap));
     tasks.spawn("bootstrap", || bootstrap.run());
-    let (raft, reader, pool_handle) = (raft.clone(), catalog.reader.clone(), lan_pool.clone());
+    let raft = raft.clone();
+    let reader = catalog.reader.clone();
+    let pool_handle = lan_pool.clone();
     tasks.spawn("addresses of servers", || {
         peer_addresses::sync_peer_addresses(raft, reader, pool_handle)
     });
@@ -406,11 +412,13 @@ fn spawn_wan_tasks(
 ) {
     let joiner = PoolJoiner::new_wan(&config.join_wan, servers);
     tasks.spawn("joining datacenters", || joiner.run());
-    let (agents, pool_handle) = (lan_pool.clone(), servers.clone());
+    let agents = lan_pool.clone();
+    let pool_handle = servers.clone();
     tasks.spawn("servers of this datacenter", || {
         join::join_local_servers_to_wan(agents, pool_handle)
     });
-    let (datacenters, pool_handle) = (datacenters.clone(), servers.clone());
+    let datacenters = datacenters.clone();
+    let pool_handle = servers.clone();
     tasks.spawn("datacenters", || datacenters.watch_wan_pool(pool_handle));
 }
 

@@ -396,7 +396,8 @@ impl PoolHandle {
     /// Offers a report of this agent's problems to the servers.
     pub(crate) async fn publish_problems(&self, report: ProblemReport) {
         let Some(pool) = &self.pool else { return };
-        let (tag, notices) = (report.tag.clone(), report.notices_tag.clone());
+        let tag = report.tag.clone();
+        let notices = report.notices_tag.clone();
         pool.set_problems(report);
         self.set_tags([(MemberTags::PROBLEMS, Some(tag)), (MemberTags::NOTICES, notices)]).await;
     }

@@ -20,10 +20,12 @@ pub(super) fn start(
     shared: &Arc<Semaphore>,
     tasks: &mut TaskGroup<'_>,
 ) -> Arc<ConnectionLimiter> {
-    let (max, per_client_max) = (files.rpc_connections, config.limits.rpc_max_conns_per_client);
+    let max = files.rpc_connections;
+    let per_client_max = config.limits.rpc_max_conns_per_client;
     let limiter = ConnectionLimiter::new(RPC_CONNECTION_METRICS, max, per_client_max)
         .sharing(max - files.shared_connections, shared);
-    let (refusals, problems) = (limiter.watch_refusals(), catalog.problems.clone());
+    let refusals = limiter.watch_refusals();
+    let problems = catalog.problems.clone();
     tasks.spawn("refused agents", || report_refusals(refusals, problems));
     Arc::new(limiter)
 }
@@ -53,10 +55,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn refusal_is_a_problem_until_a_shared_connection_is_free() {
-        let (shared, problems) = (Arc::new(Semaphore::new(1)), ProblemList::default());
+        let shared = Arc::new(Semaphore::new(1));
+        let problems = ProblemList::default();
         let limiter =
             || Arc::new(ConnectionLimiter::new(RPC_CONNECTION_METRICS, 2, 0).sharing(1, &shared));
-        let (rpc, http) = (limiter(), limiter());
+        let rpc = limiter();
+        let http = limiter();
         let mut reporting = Box::pin(report_refusals(rpc.watch_refusals(), problems.clone()));
         let connect =
             |limiter: &Arc<ConnectionLimiter>| limiter.try_acquire(PeerAddress::UnixSocket);

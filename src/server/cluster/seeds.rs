@@ -25,7 +25,8 @@ pub(super) async fn resolve_seeds(
     seeds: &[SeedAddress],
     default_ports: &[u16],
 ) -> (Vec<ResolvedSeed>, Vec<String>) {
-    let (mut resolved, mut errors) = (Vec::new(), Vec::new());
+    let mut resolved = Vec::new();
+    let mut errors = Vec::new();
     for seed in seeds {
         let ports = seed.port.as_ref().map_or(default_ports, std::slice::from_ref);
         match pool.resolve_host(&seed.host, 0).await {
@@ -93,7 +94,8 @@ impl ResolvedSeed {
         pool: &GossipPool,
         members: &[Member],
     ) -> Result<(), JoinError> {
-        let (mut errors, mut has_reached_self) = (Vec::new(), false);
+        let mut errors = Vec::new();
+        let mut has_reached_self = false;
         for address in &self.0 {
             let outcome = pool.join(&[*address]).await;
             errors.extend(outcome.errors.iter().map(JoinError::from));

@@ -23,7 +23,8 @@ impl ClusterDiagnostics {
     /// Records the queued lookups. A client agent also reports them.
     pub(crate) async fn track_consumers(self: Arc<Self>, node: NodeName) {
         let Some(log) = &self.consumers else { return };
-        let (mut report_at, mut is_reported) = (Instant::now(), true);
+        let mut report_at = Instant::now();
+        let mut is_reported = true;
         let wait = async |is_idle| {
             if is_idle {
                 log.wait_for_lookup().await;
@@ -63,7 +64,8 @@ impl ClusterDiagnostics {
 
     pub(super) fn store_lookups(&self, records: impl IntoIterator<Item = ConsumerRecord>) {
         let Some(log) = &self.consumers else { return };
-        let (view, now) = (self.reader.load(), clock::now());
+        let view = self.reader.load();
+        let now = clock::now();
         for ConsumerRecord { name, consumer, age } in records {
             let name = service_of_query(&view, &name).unwrap_or(name);
             let time = Now(now.0.saturating_sub(Now(0).after(age.unwrap_or_default()).0));
@@ -76,7 +78,9 @@ impl ClusterDiagnostics {
         &self,
         services: &BTreeSet<ServiceName>,
     ) -> Option<ConsumerRecords> {
-        let (log, view, now) = (self.consumers.as_ref()?, self.reader.load_full(), clock::now());
+        let log = self.consumers.as_ref()?;
+        let view = self.reader.load_full();
+        let now = clock::now();
         let is_selected = |it: &LookupName| {
             if it.missing_tag.is_some() {
                 false

@@ -41,7 +41,8 @@ impl ClusterDiagnostics {
         };
         record(HistoryKind::Node, &local_node, STARTED, self.started);
         let mut leadership = self.proposer.watch_leadership();
-        let (mut list, mut leader) = (members.members(), None);
+        let mut list = members.members();
+        let mut leader = None;
         loop {
             let before = std::mem::replace(&mut list, members.members());
             if !Arc::ptr_eq(&before, &list) {
@@ -172,7 +173,8 @@ fn merge_histories(
             && checks.since < entry.time
             && local_ids.contains(entry.id.as_str())
     };
-    let (mut catalog_entries, mut entries) = (BTreeMap::new(), Vec::<HistoryEntry>::new());
+    let mut catalog_entries = BTreeMap::new();
+    let mut entries = Vec::<HistoryEntry>::new();
     for (number, AgentHistory { catalog, members }) in all.into_iter().enumerate() {
         for it in catalog.into_iter().flat_map(|it| it.entries) {
             // An older server records the same change with fewer fields. One command can register an

@@ -42,7 +42,8 @@ pub(crate) async fn report_loopback_listeners(handle: Arc<RunningAgentHandle>) {
 }
 
 fn find_notices(local: &LocalView, node_ip: Option<IpAddr>) -> Vec<ServiceNotice> {
-    let (mut listeners, mut refusals) = (None, BTreeMap::new());
+    let mut listeners = None;
+    let mut refusals = BTreeMap::new();
     let notices = local.services.values().filter_map(|service| {
         let service = &service.definition;
         let ip =

@@ -198,7 +198,8 @@ impl ClusterDiagnostics {
         server: SocketAddr,
         request: &DiagnosticsRequest,
     ) -> Result<T, RpcError> {
-        let (method, body) = (RpcMethod::Diagnostics, encode_message(request));
+        let method = RpcMethod::Diagnostics;
+        let body = encode_message(request);
         let is_audit = matches!(request, DiagnosticsRequest::Audit(..));
         let timeout = if is_audit { audit::READ_TIMEOUT } else { RESPONSE_TIMEOUT };
         let call = RpcCall { method, body, timeout, connect_timeout: CONNECT_TIMEOUT };

@@ -47,7 +47,8 @@ impl ProblemExchange {
         members: PoolHandle,
         role: ClusterRole,
     ) -> Arc<Self> {
-        let (own, reader) = (catalog.problems.clone(), catalog.reader.clone());
+        let own = catalog.problems.clone();
+        let reader = catalog.reader.clone();
         let proposer = Arc::clone(&catalog.proposer);
         Arc::new(Self { own, reader, proposer, node, members, role, fetched: Mutex::default() })
     }
@@ -101,7 +102,8 @@ impl ProblemExchange {
     /// Raises a problem once two successive polls have found it, so that a failover is none.
     /// Polling starts with an event, and lasts only while something is wrong.
     async fn track_cluster_state(&self) {
-        let (mut were_found, mut polls_without_leader) = ([false; 2], 0);
+        let mut were_found = [false; 2];
+        let mut polls_without_leader = 0;
         loop {
             for ((source, problem), was_found) in
                 self.diagnose_cluster_state().into_iter().zip(&mut were_found)
@@ -175,7 +177,8 @@ impl ProblemExchange {
     /// Forgets the reports that no longer apply, and returns the members whose report is needed.
     fn find_outdated_reports(&self, members: &[Member]) -> Vec<Member> {
         let mut fetched = lock(&self.fetched);
-        let (mut previous, mut outdated) = (std::mem::take(&mut *fetched), Vec::new());
+        let mut previous = std::mem::take(&mut *fetched);
+        let mut outdated = Vec::new();
         for member in members.iter().filter(|it| has_report(it) && self.is_other_live_member(it)) {
             let tags = (member.tags.problems(), member.tags.notices());
             let report = previous.remove(&member.name);

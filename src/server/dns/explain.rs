@@ -94,8 +94,8 @@ fn find_needed_lookups(
     results: &FetchResults,
     view: Option<&View>,
 ) -> Vec<PendingLookup> {
-    let (snapshot, upstream) =
-        (dns.snapshot(), dns.fetcher.results_as_upstream_source(results, None));
+    let snapshot = dns.snapshot();
+    let upstream = dns.fetcher.results_as_upstream_source(results, None);
     let context = dns.query_context(&snapshot, &upstream);
     let context = QueryContext { view: view.unwrap_or(context.view), ..context };
     let answer = || responder::respond(&context, incoming, &mut dns.new_worker(), &mut Vec::new());
@@ -128,7 +128,9 @@ pub(in crate::dns) fn log_empty_answer_reason(
     let outcome = explanation.names.last().map(|name| name.outcome.as_str());
     let answer = explanation.answer.as_ref();
     let error = answer.and_then(|answer| answer.errors.first()).map(|error| error.text.as_str());
-    let (name, qtype, reason) = (name.as_str(), qtype.as_str(), outcome.or(error));
+    let name = name.as_str();
+    let qtype = qtype.as_str();
+    let reason = outcome.or(error);
     let rcode = answer.map(|answer| answer.rcode.as_str());
     tracing::debug!(
         name, r#type = qtype, rcode, reason, %client, client_network = transport.as_str(),

@@ -93,7 +93,8 @@ impl DnsHandler {
     }
 
     fn defer(&self, incoming: &IncomingQuery<'_>, prerequisite: Prerequisite) -> MessageOutcome {
-        let (pending, query) = (Arc::clone(&self.pending), OwnedQuery::from_incoming(incoming));
+        let pending = Arc::clone(&self.pending);
+        let query = OwnedQuery::from_incoming(incoming);
         let replies =
             async move { pending.resolve(&query.as_incoming(), prerequisite).await.into() };
         MessageOutcome::Deferred(Box::pin(replies))
@@ -107,11 +108,13 @@ impl DnsHandler {
             || RpcError::Refused("the agent does not answer this kind of query".to_owned());
         let responder = &*self.responder;
         let request = ResolveRequest::from_body(body)?;
-        let (query, nonce) = (request.query.clone(), request.nonce);
+        let query = request.query.clone();
+        let nonce = request.nonce;
         let wants_revision = request.wants_revision;
         responder.token.fetch_unless_cached().await;
         let caller = DnsCaller::from_forwarded_request(request, responder.token.tokens()).await;
-        let (source, transport) = (SocketAddr::new(caller.client, UNKNOWN_PORT), DnsTransport::Tcp);
+        let source = SocketAddr::new(caller.client, UNKNOWN_PORT);
+        let transport = DnsTransport::Tcp;
         let incoming = IncomingQuery { bytes: &query, transport, source };
         // Accept forwarded dynamic updates, which are TSIG-signed. Do not accept forwarded zone
         // transfer requests, because the forwarding agent could claim any client address.
@@ -172,7 +175,8 @@ impl DnsHandler {
     /// Handles a message as a listener does. Returns the first reply, and whether it was deferred.
     #[cfg(test)]
     pub(crate) async fn exchange(&self, incoming: &IncomingQuery<'_>) -> Option<(Vec<u8>, bool)> {
-        let (responder, mut reply) = (&self.responder, Vec::new());
+        let responder = &self.responder;
+        let mut reply = Vec::new();
         let outcome = self.handle(
             &responder.snapshot(),
             incoming,

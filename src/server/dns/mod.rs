@@ -135,14 +135,16 @@ impl DnsServer {
         }
         let handover = SocketHandover::from_sockets(&sockets);
         let listeners = sockets.udp.iter().map(|sockets| sockets.address).collect();
-        let (questions_max, seed) = (files.forwarded_queries, rng.u64(..));
+        let questions_max = files.forwarded_queries;
+        let seed = rng.u64(..);
         let forwarder = Forwarder::new(&config.forward, listeners, questions_max, seed).await?;
         forwarder.report_problems_to(catalog.problems.clone());
         let forwarder = Arc::new(forwarder);
         let zone_files = ZoneFiles::load(config, clock::now()).await;
         let problems = catalog.problems.clone();
         problems.set(ProblemSource::Zones, zone_files.problems());
-        let (dns, zones) = (config.to_dns_config(node), zone_files.zones());
+        let dns = config.to_dns_config(node);
+        let zones = zone_files.zones();
         let diagnostics = &catalog.diagnostics;
         let is_superseded = catalog.backend.raft().is_some_and(|it| it.superseded_by().is_some());
         let (catalog, tokens) = (catalog.dns_catalog(), Arc::clone(&catalog.resolver));

@@ -64,7 +64,8 @@ impl DnsOverlay {
         tokens: Arc<dyn TokenResolver>,
         cache: Option<CatalogCache>,
     ) -> Self {
-        let (own, is_unsynced) = (OnceLock::new(), AtomicBool::new(true));
+        let own = OnceLock::new();
+        let is_unsynced = AtomicBool::new(true);
         Self { node, tokens, cache, own, is_unsynced, latest: Mutex::default() }
     }
 

@@ -123,9 +123,11 @@ impl PendingResolver {
         caller: &DnsCaller,
         results: &FetchResults,
     ) -> Result<Option<Vec<u8>>, Vec<PendingLookup>> {
-        let (responder, (worker, metrics)) = (&*self.responder, &mut *lock(&self.state));
+        let responder = &*self.responder;
+        let (worker, metrics) = &mut *lock(&self.state);
         let upstream = responder.fetcher.results_as_upstream_source(results, Some(caller));
-        let (snapshot, mut reply) = (responder.snapshot_for_caller(caller), Vec::new());
+        let snapshot = responder.snapshot_for_caller(caller);
+        let mut reply = Vec::new();
         match responder.respond(&snapshot, &upstream, query, worker, &mut reply) {
             QueryDisposition::Reply(stats) => {
                 metrics.record_answer(&stats);

@@ -97,7 +97,8 @@ impl DnsPrimary {
 
     /// Logs a warning about a client or secondary, suppressing frequent repeats.
     pub(super) fn warn_rate_limited(&self, client: IpAddr, message: &str, cause: &str) {
-        let (mut logged, now) = (lock(&self.logged), clock::now());
+        let mut logged = lock(&self.logged);
+        let now = clock::now();
         if logged.next_deadline().is_some_and(|due| due <= now) {
             let count: u32 = logged
                 .take_due_summaries(now)
@@ -141,7 +142,8 @@ impl DnsPrimary {
         nonce: Option<u64>,
     ) -> Option<BoxFuture<'static, DnsReplies>> {
         let permit = Arc::clone(&self.requests).try_acquire_owned().ok()?;
-        let (primary, message) = (Arc::clone(self), OwnedQuery::from_incoming(incoming));
+        let primary = Arc::clone(self);
+        let message = OwnedQuery::from_incoming(incoming);
         Some(Box::pin(async move {
             let _permit = permit;
             primary.answer(message, nonce).await.unwrap_or_default()
@@ -153,7 +155,8 @@ impl DnsPrimary {
         message: OwnedQuery,
         nonce: Option<u64>,
     ) -> Option<DnsReplies> {
-        let (incoming, client) = (message.as_incoming(), message.source.ip());
+        let incoming = message.as_incoming();
+        let client = message.source.ip();
         if let Some(servers) = self.responder.fetcher.servers() {
             let refused = primary::refuse_if_client_denied(
                 &self.responder.query_context(&self.responder.snapshot(), &NoUpstream),
@@ -264,8 +267,8 @@ impl DnsPrimary {
                 let requester = describe_requester(client, format!("TSIG key {key}"));
                 let outcome = commit_update(&self.responder, update, Some(requester)).await?;
                 metrics::counter!("lictor.dns.primary.updates").increment(1);
-                let (first, changes) =
-                    (update.changes.first().map(|(name, _)| name), update.changes.len());
+                let first = update.changes.first().map(|(name, _)| name);
+                let changes = update.changes.len();
                 tracing::info!(zone = update.zone, key, %client, first, changes, ?outcome, "Zone update");
                 outcome
             }

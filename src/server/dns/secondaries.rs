@@ -52,14 +52,17 @@ pub(crate) struct SecondaryNotifier {
 
 impl SecondaryNotifier {
     pub(crate) fn new(handler: &DnsHandler, sources: Vec<IpAddr>) -> Self {
-        let (responder, primary) = (Arc::clone(&handler.responder), Arc::clone(&handler.primary));
+        let responder = Arc::clone(&handler.responder);
+        let primary = Arc::clone(&handler.primary);
         Self { responder, primary, sources }
     }
 
     pub(crate) async fn run(self) {
         let Some(proposer) = &self.responder.proposer else { return };
-        let (mut schedule, mut settings) = (NotifySchedule::default(), None);
-        let (mut digests, mut imports) = ([0; 2], BTreeSet::new());
+        let mut schedule = NotifySchedule::default();
+        let mut settings = None;
+        let mut digests = [0; 2];
+        let mut imports = BTreeSet::new();
         // Treat all zones as changed at first, because the task may be restarting after a panic.
         lock(&self.responder.zones.changes).is_rebuilt = true;
         loop {

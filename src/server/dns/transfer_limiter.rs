@@ -56,7 +56,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn transfers_are_limited_per_client_and_in_total() {
-        let (limiter, mut permits) = (TransferLimiter::new(), Vec::new());
+        let limiter = TransferLimiter::new();
+        let mut permits = Vec::new();
         for (client, expected) in [(1, 2), (2, 4), (3, 6), (4, 8), (5, 8)] {
             while let Some(permit) = limiter.acquire([192, 0, 2, client].into()).await {
                 permits.push(permit);

@@ -48,7 +48,8 @@ impl ZoneFiles {
 
     /// Reads the directory, and signs its zones unless they have more than `rrsets_max` RRsets.
     async fn read_files(&self, config: &Config, now: Now, rrsets_max: usize) -> Self {
-        let (dir, signing) = (config.settings.zones_dir.clone(), config.dns_signing.clone());
+        let dir = config.settings.zones_dir.clone();
+        let signing = config.dns_signing.clone();
         let count = signing.zone_count();
         let signing_count = (0 < count || self.signing_count.is_some()).then_some(count);
         if dir.is_none() && count == 0 {
@@ -239,7 +240,8 @@ fn log_load_results(dir: Option<&Path>, loaded: &LoadedZones) {
     }
     if let Some(dir) = dir {
         let names: usize = loaded.zones.iter().map(|(_, zone)| zone.name_count()).sum();
-        let (dir, zones) = (dir.display(), loaded.zones.len());
+        let dir = dir.display();
+        let zones = loaded.zones.len();
         tracing::info!("{zones} zones with {names} names read from {dir}");
     }
 }

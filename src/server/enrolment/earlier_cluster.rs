@@ -97,7 +97,9 @@ impl DuplicateGuard {
         } else {
             GuardState::Disabled
         };
-        let (node, reader, responder) = (node.clone(), reader.clone(), Arc::clone(responder));
+        let node = node.clone();
+        let reader = reader.clone();
+        let responder = Arc::clone(responder);
         let guard = Self { node, data_dir, reader, responder, state: Mutex::new(state) };
         guard.announce_if_duplicate(&lock(&guard.state));
         Arc::new(guard)
@@ -138,7 +140,8 @@ impl DuplicateGuard {
     /// Applies the catalog's machines, and the latest agent with another gossip key. Returns
     /// whether the state can still change.
     fn update(&self, foreign: Option<IpAddr>) -> bool {
-        let (view, now) = (self.reader.load(), clock::now());
+        let view = self.reader.load();
+        let now = clock::now();
         let pki = view.pki();
         let has_others =
             pki.machines().any(|it| it.node != self.node) || pki.revoked_keys().next().is_some();
@@ -219,7 +222,8 @@ async fn probe_seeds(
     lan: &PoolSockets,
     seeds: &[SeedAddress],
 ) -> Option<IpAddr> {
-    let (network, default_ports) = (&host.network(), PoolKind::Lan.seed_ports(config));
+    let network = &host.network();
+    let default_ports = PoolKind::Lan.seed_ports(config);
     let mut lookups = FuturesUnordered::new();
     for seed in seeds {
         for &port in seed.port.as_ref().map_or(&*default_ports, std::slice::from_ref) {

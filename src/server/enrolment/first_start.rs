@@ -69,7 +69,8 @@ pub(crate) async fn enrol_at_first_start(
     let mut credentials = load_or_create_key(path)?;
     let grant = match invitation {
         Some(invitation) => {
-            let (secret, is_server) = (invitation.secret.clone(), config.server);
+            let secret = invitation.secret.clone();
+            let is_server = config.server;
             let request = CertificateRequest {
                 node: select_node_name(config, node, &invitation)?,
                 signing_request: authority::signing_request(&credentials.key)?,
@@ -79,7 +80,8 @@ pub(crate) async fn enrol_at_first_start(
             joined.map_err(|error| ServerError::Enrolment(error.to_string()))?
         }
         None => {
-            let (rpc_port, gossip_port) = (config.ports.server, config.ports.serf_lan);
+            let rpc_port = config.ports.server;
+            let gossip_port = config.ports.serf_lan;
             let (Some(rpc_port @ 1..), Some(gossip_port @ 1..)) = (rpc_port, gossip_port) else {
                 let reason = "`init` needs fixed values for `ports.server` and `ports.serf_lan`";
                 return Err(ServerError::Enrolment(reason.to_owned()));
@@ -146,7 +148,8 @@ fn create_cluster(
     credentials: &mut AgentCredentials,
 ) -> Result<CertificateGrant, ServerError> {
     let authority = authority::create_authority(clock::now())?;
-    let (names, lifetime) = (settings::server_cert_names(config), config.enrolment.certificate_ttl);
+    let names = settings::server_cert_names(config);
+    let lifetime = config.enrolment.certificate_ttl;
     let certificate = issue_own_certificate(&authority, &credentials.key, &node, &names, lifetime)?;
     let gossip_key = GossipKey::from_bytes(&rand::random::<[u8; 32]>())
         .map_err(|error| ServerError::Enrolment(error.to_string()))?;

@@ -163,8 +163,10 @@ impl CertificateIssuer {
         }
         let author =
             Author { requester: Some(requester.into()), ..Author::from(&Principal::Agent) };
-        let (node, is_server) = (enrolment.node.clone(), enrolment.is_server);
-        let (key, command) = (enrolment.key, Command::Enrol(Box::new(enrolment)));
+        let node = enrolment.node.clone();
+        let is_server = enrolment.is_server;
+        let key = enrolment.key;
+        let command = Command::Enrol(Box::new(enrolment));
         let reply = self.proposer.propose_from(author, &Principal::Agent, command).await;
         match reply.map_err(unavailable)? {
             Reply::Done(_) => {}
@@ -246,7 +248,8 @@ impl CertificateIssuer {
     ) -> Result<IssuedCertificate, CertificateError> {
         let view = self.reader.load();
         let ca = view.pki().authority().ok_or_else(|| unavailable("the cluster has no CA yet"))?;
-        let (names, lifetime) = (&self.names, self.lifetime);
+        let names = &self.names;
+        let lifetime = self.lifetime;
         let order = CertificateOrder { key, node, role, names, now: clock::now(), lifetime };
         authority::issue_certificate(ca, order).map_err(refused)
     }

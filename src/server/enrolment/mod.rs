@@ -173,7 +173,8 @@ fn issue_own_certificate(
     lifetime: Duration,
 ) -> Result<IssuedCertificate, TlsError> {
     let key = &RequestedKey::from_signing_request(&authority::signing_request(key)?)?;
-    let (role, now) = (AgentRole::Server, clock::now());
+    let role = AgentRole::Server;
+    let now = clock::now();
     authority::issue_certificate(ca, CertificateOrder { key, node, role, names, now, lifetime })
 }
 

@@ -174,7 +174,8 @@ impl CertificateRenewer {
         else {
             return;
         };
-        let (now, lifetime) = (clock::now(), certificate.lifetime);
+        let now = clock::now();
+        let lifetime = certificate.lifetime;
         let remaining = expiry.since(now).as_secs_f64() - now.since(expiry).as_secs_f64();
         metrics::gauge!("lictor.certificate.expiry").set(remaining.floor());
         metrics::gauge!("lictor.certificate.lifetime").set(lifetime.as_secs_f64());
@@ -198,7 +199,8 @@ impl CertificateRenewer {
         else {
             return true;
         };
-        let (view, now) = (self.catalog.reader.load(), clock::now());
+        let view = self.catalog.reader.load();
+        let now = clock::now();
         let is_rotated = view.pki().authority().is_some_and(|it| self.generation() < it.generation);
         let was_clock_set_back = now.after(certificate.lifetime / 2 + CLOCK_STEP_MAX) < *renew_at;
         *renew_at <= now || is_rotated || was_clock_set_back
@@ -274,7 +276,8 @@ impl CertificateRenewer {
         let stored = self.credentials.as_ref().and_then(|it| it.membership.as_ref());
         let Some(stored) = stored else { return };
         let mut current = stored.clone();
-        let (servers, proposer) = (live_servers(&self.members.members()), &self.catalog.proposer);
+        let servers = live_servers(&self.members.members());
+        let proposer = &self.catalog.proposer;
         // A partial view does not replace the addresses: neither during an outage, nor before a
         // restarted server has joined the gossip pool.
         let is_joined =
@@ -310,8 +313,11 @@ impl CertificateRenewer {
         // Another cluster's generations are unrelated, and `auto_encrypt` follows its servers.
         let generation_min =
             if self.issuance == Issuance::Enrolled { self.generation() } else { 0 };
-        let (tls, dialer) = (self.tls.clone(), self.catalog.dialer.clone());
-        let (tls, dialer, request) = (&tls, &dialer, &request);
+        let tls = self.tls.clone();
+        let dialer = self.catalog.dialer.clone();
+        let tls = &tls;
+        let dialer = &dialer;
+        let request = &request;
         // The requests overlap, because each unreachable server would otherwise cost a timeout.
         let mut responses = FuturesUnordered::new();
         let mut asked = BTreeSet::new();
@@ -370,7 +376,8 @@ impl CertificateRenewer {
             Issuance::AutoEncryptClient { dns_san, ip_san } => {
                 let principal = self.catalog.tokens.principal_with_agent_token(&Principal::Agent);
                 let token = principal.secret().map(TokenSecret::new);
-                let (dns_names, addresses) = (dns_san.clone(), ip_san.clone());
+                let dns_names = dns_san.clone();
+                let addresses = ip_san.clone();
                 RequestProof::AutoEncrypt { token, dns_names, addresses }
             }
             Issuance::Files | Issuance::AutoEncryptServer | Issuance::Enrolled => {

@@ -96,7 +96,8 @@ async fn unknown_join_token_is_refused_without_a_raft_write() {
         ("876bacbc-fc10-d865-ab0c-9d369d5ce926", EnrolmentError::UnknownToken.to_string()),
         ("1", "the node ID is not a UUID".to_owned()),
     ] {
-        let (secret, node_id) = (JoinSecret([7; 16]), node_id.to_owned());
+        let secret = JoinSecret([7; 16]);
+        let node_id = node_id.to_owned();
         let proof = RequestProof::Join { secret, node_id, is_server: false };
         assert_refused(server.request("stranger", &new_key(), proof).await, &reason);
     }
@@ -118,7 +119,8 @@ async fn renewal_returns_no_secret() {
 #[tokio::test]
 async fn renewal_needs_the_key_and_the_name_of_one_machine() {
     let server = IssuerHarness::new().await;
-    let (own, other) = (&server.machine_key, &new_key());
+    let own = &server.machine_key;
+    let other = &new_key();
     for (node, key) in [(MACHINE, other), ("stranger", other), ("stranger", own)] {
         let error = parse_response(server.request(node, key, RequestProof::Renew).await).err();
         // The agent may retry, because this server's replica could lack a recent enrolment.
@@ -204,8 +206,10 @@ struct IssuerHarness {
 impl IssuerHarness {
     async fn new() -> Self {
         let api = test_api(false, Some(1));
-        let (config, name) = (Config::new(false), NodeName::new("n1").unwrap());
-        let (address, status) = ([127, 0, 0, 1].into(), MemberStatus::Alive);
+        let config = Config::new(false);
+        let name = NodeName::new("n1").unwrap();
+        let address = [127, 0, 0, 1].into();
+        let status = MemberStatus::Alive;
         let own = Member { name, address, port: 8301, tags: Arc::default(), status };
         let stop = CancellationToken::new();
         let issuer = CertificateIssuer {

@@ -35,12 +35,14 @@ pub(super) async fn check_token_matches_identity(
     if certificate.is_some_and(|it| has_authority(&it, invitation.ca_hash)) {
         return Ok(());
     }
-    let (node, signing_request) = (membership.node, authority::signing_request(&key)?);
+    let node = membership.node;
+    let signing_request = authority::signing_request(&key)?;
     let request = CertificateRequest { node, signing_request, proof: RequestProof::Renew };
     let trust = ServerTrust::CaHash(invitation.ca_hash);
     let ask = |server| request_certificate(server, dialer, trust, &request);
     let mut responses: FuturesUnordered<_> = invitation.servers.iter().copied().map(ask).collect();
-    let (deadline, mut is_unknown) = (Instant::now() + RESPONSE_TIMEOUT, false);
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    let mut is_unknown = false;
     while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
         match response {
             // Only this machine's own cluster can refuse it as removed.

@@ -78,7 +78,8 @@ impl IncomingConnection for (TcpStream, Arc<HttpsService>) {
     }
 
     async fn handshake_for_api(self) -> io::Result<Option<(Self::Stream, HttpProtocol)>> {
-        let (client, service) = (self.0.peer_addr()?, Arc::clone(&self.1));
+        let client = self.0.peer_addr()?;
+        let service = Arc::clone(&self.1);
         let (stream, protocol) = self.handshake().await?;
         if protocol != HttpProtocol::OnlyHttp2 || !service.tls.https_has_dns() {
             return Ok(Some((stream, protocol)));

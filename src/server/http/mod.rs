@@ -66,7 +66,8 @@ impl HttpServerContext {
         head_bytes_max: usize,
         stop: &CancellationToken,
     ) -> Self {
-        let (limiter, stop) = (Arc::clone(limiter), stop.clone());
+        let limiter = Arc::clone(limiter);
+        let stop = stop.clone();
         let streams = http2::new_stream_limiter(&limiter);
         Self { api, limiter, streams, head_bytes_max, stop }
     }

@@ -70,7 +70,8 @@ mod tests {
     /// Passes `text` through the encoder in reads of `chunk_size` bytes and compares the output.
     fn check(text: &str, chunk_size: usize, expected: &str) {
         let mut encoder = RequestLineEncoder::new();
-        let (mut unread, mut read) = (text.as_bytes().to_vec(), Vec::new());
+        let mut unread = text.as_bytes().to_vec();
+        let mut read = Vec::new();
         while !unread.is_empty() {
             let mut bytes = vec![0; chunk_size];
             let mut buffer = ReadBuf::new(&mut bytes);

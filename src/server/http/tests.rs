@@ -42,10 +42,11 @@ pub(super) fn test_server() -> HttpServerContext {
         "yes"
     };
     let slow = || async {
-        let (first, last) = (futures_util::stream::iter(["no"]), async {
+        let first = futures_util::stream::iter(["no"]);
+        let last = async {
             tokio::time::sleep(WAIT).await;
             "yes"
-        });
+        };
         let pieces = first.chain(futures_util::stream::once(last));
         axum::body::Body::from_stream(pieces.map(Ok::<_, io::Error>))
     };

@@ -18,8 +18,8 @@ use crate::kubernetes::objects::Resource;
 
 /// Reports each cluster that fails twice in a row. Never returns.
 pub(crate) async fn report_unusable_clusters(access: &ExternalAccess) {
-    let (mut blocks, mut leadership) =
-        (access.kubernetes.subscribe(), access.proposer.watch_leadership());
+    let mut blocks = access.kubernetes.subscribe();
+    let mut leadership = access.proposer.watch_leadership();
     let mut failed = BTreeSet::new();
     loop {
         let mut clusters = blocks.borrow_and_update().clone();

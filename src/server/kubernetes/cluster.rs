@@ -49,7 +49,8 @@ impl<'a> ClusterSync<'a> {
         term: &'a LeaderTerm,
         config: &'a KubernetesConfig,
     ) -> Self {
-        let (machine, started) = (SyncMachine::new(config), Instant::now());
+        let machine = SyncMachine::new(config);
+        let started = Instant::now();
         Self {
             shared,
             term,
@@ -64,9 +65,11 @@ impl<'a> ClusterSync<'a> {
     /// Never returns.
     pub(super) async fn run(mut self) {
         let client = &KubeClient::new(self.config, &self.shared.access.network);
-        let (versions, mut backoff) = (&SeenVersions::default(), RETRY_DELAYS);
+        let versions = &SeenVersions::default();
+        let mut backoff = RETRY_DELAYS;
         loop {
-            let ((events, receiver), started) = (mpsc::channel(EVENTS_QUEUED_MAX), Instant::now());
+            let (events, receiver) = mpsc::channel(EVENTS_QUEUED_MAX);
+            let started = Instant::now();
             let feed = ClusterFeed { client, versions, events };
             tokio::select! {
                 biased;
@@ -116,7 +119,9 @@ impl<'a> ClusterSync<'a> {
             Ok(_) => Err(format!("`acl_token` lacks service:write on `{name}`")),
             Err(error) => Err(format!("`acl_token` is refused: {error}")),
         };
-        let (node, name, now) = (self.claim_node().await?, &self.config.node, self.now());
+        let node = self.claim_node().await?;
+        let name = &self.config.node;
+        let now = self.now();
         let plan = block_in_place(|| self.machine.plan(&node, &authorize, now));
         let [definitions, mut others] = plan.into_operations(name);
         if let Some(check) = node.checks.get(CHECK_ID)
@@ -139,8 +144,8 @@ impl<'a> ClusterSync<'a> {
             .read_barrier(ReadConsistency::Lease)
             .await
             .map_err(|error| error.to_string())?;
-        let (name, (_, host)) =
-            (&self.config.node, find_api_server(self.config).map_err(|error| error.to_string())?);
+        let name = &self.config.node;
+        let (_, host) = find_api_server(self.config).map_err(|error| error.to_string())?;
         let is_outdated = match self.load_node() {
             None => !self.has_rival_agent(),
             Some(entry) => entry.is_kubernetes_cluster() && entry.node.address != host,
@@ -178,7 +183,8 @@ impl<'a> ClusterSync<'a> {
         if Instant::now() < self.opinion_at {
             return;
         }
-        let (node, check) = (&self.config.node, entry.checks.get(CHECK_ID));
+        let node = &self.config.node;
+        let check = entry.checks.get(CHECK_ID);
         let request = OpinionRequest::Kubernetes(node.clone());
         // Another server would hit the same limit.
         let is_usable = activity != Activity::Storing
@@ -231,7 +237,8 @@ impl<'a> ClusterSync<'a> {
     }
 
     fn report(&self, write_error: Option<&str>) {
-        let (name, problems) = (&self.config.node, self.machine.problems(write_error, self.now()));
+        let name = &self.config.node;
+        let problems = self.machine.problems(write_error, self.now());
         self.set_gauge(self.machine.is_synced() && write_error.is_none());
         self.shared.report(Some(name), problems);
     }

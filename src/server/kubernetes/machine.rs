@@ -96,7 +96,8 @@ enum RestoreState {
 impl<'a> SyncMachine<'a> {
     pub(super) fn new(config: &'a KubernetesConfig) -> Self {
         let (inventory, listing, listed, failures, faulty, audit_at) = Default::default();
-        let (audited, restore) = (None, RestoreState::Unknown);
+        let audited = None;
+        let restore = RestoreState::Unknown;
         Self {
             config,
             inventory,
@@ -219,7 +220,8 @@ impl<'a> SyncMachine<'a> {
         authorize: NameCheck<'_>,
         now: Now,
     ) -> SyncPlan {
-        let (mut plan, mut confirmed) = (SyncPlan::default(), BTreeSet::new());
+        let mut plan = SyncPlan::default();
+        let mut confirmed = BTreeSet::new();
         if !self.is_complete() {
             return plan;
         }
@@ -329,10 +331,8 @@ impl<'a> SyncMachine<'a> {
         let restore = self.retained_names.iter().map(|service| {
             let cause =
                 format!("the etcd of {name} was restored; {service} keeps its old instances");
-            let (subject, next_step) = (
-                format!("{subject} etcd {service}"),
-                "apply the newer manifests within `restore_grace`",
-            );
+            let subject = format!("{subject} etcd {service}");
+            let next_step = "apply the newer manifests within `restore_grace`";
             let problem = AgentProblem::warning(&subject, &cause, next_step);
             AgentProblem {
                 unconfirmed_node: Some(name.clone()),

@@ -39,14 +39,16 @@ impl SyncPlan {
         self.obsolete.extend(stored.filter(|id| !mapped.instances.contains_key(*id)).cloned());
         for (id, (readiness, definition)) in &mapped.instances {
             let operation = |service: Option<&Service>, check: Option<CheckRegistration>| {
-                let (node, checks) = (node.node.name.clone(), Vec::from_iter(check));
+                let node = node.node.name.clone();
+                let checks = Vec::from_iter(check);
                 let subject = TxnSubject::Service(node.clone(), id.clone());
                 register(
                     subject,
                     Registration { node, node_info: None, service: service.cloned(), checks },
                 )
             };
-            let (status, output) = (readiness.to_status(), readiness.to_output());
+            let status = readiness.to_status();
+            let output = readiness.to_output();
             let check = || {
                 Some(CheckRegistration {
                     notes: format!("{KUBERNETES_VERSION_PREFIX}{version}"),

@@ -21,7 +21,8 @@ fn objects_map_to_the_expected_instances() {
         let fragments = vec![format!(r#"kubernetes "a" {{ {settings} }}"#)];
         let sources = ConfigSources { dev: true, fragments, ..ConfigSources::default() };
         let config = lictor_config::load(&sources).unwrap().config;
-        let (mut inventory, mut text) = (Inventory::default(), String::new());
+        let mut inventory = Inventory::default();
+        let mut text = String::new();
         for object in objects {
             inventory.insert(object);
         }
@@ -43,7 +44,8 @@ fn describe(
 ) -> String {
     let ports: Vec<_> = ports.iter().map(|it| (&it.name, it.port)).collect();
     let locality = locality.as_ref().map(|it| format!(" in {it}")).unwrap_or_default();
-    let (weight, priority) = (weights.passing, priority.0);
+    let weight = weights.passing;
+    let priority = priority.0;
     format!(
         " {name}:{port} {ports:?} {tags:?} weight {weight} priority {priority}{locality}\n    {meta:?}"
     )

@@ -29,7 +29,8 @@ impl LeaderTask for AclReplicator {
 
     async fn run(&self, term: &LeaderTerm) {
         let mut client = ReplicationClient::new(Arc::clone(&self.transport), self.route.clone());
-        let (mut wait, mut failures) = (Duration::ZERO, 0_u32);
+        let mut wait = Duration::ZERO;
+        let mut failures = 0_u32;
         loop {
             match self.replicate_once(term, &mut client, wait).await {
                 Ok(has_changed) => {

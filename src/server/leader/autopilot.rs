@@ -28,7 +28,8 @@ impl LeaderTask for AutopilotRunner {
     const NAME: &'static str = "servers";
 
     async fn run(&self, term: &LeaderTerm) {
-        let (mut members, mut planner) = (self.pool.clone(), AutopilotPlanner::default());
+        let mut members = self.pool.clone();
+        let mut planner = AutopilotPlanner::default();
         while term.is_current() {
             self.step_down_if_disk_full(term).await;
             self.reconcile_raft_peers(term, &mut planner).await;

@@ -185,7 +185,8 @@ fn commands_to_mark_imports_stale(view: &View) -> Vec<Command> {
     let Some((updated, commands)) = leader::plan_marking_imports_stale(view, now) else {
         return Vec::new();
     };
-    let (nodes, age) = (commands.len(), GoDuration(now.since(updated)));
+    let nodes = commands.len();
+    let age = GoDuration(now.since(updated));
     tracing::warn!(nodes, %age, "`lictor import -follow` no longer updates its copies; they stay as they are");
     commands
 }

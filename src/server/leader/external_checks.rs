@@ -48,7 +48,8 @@ impl ExternalChecks {
             waiter.changed().await;
             Some(((), waiter))
         }));
-        let (mut probes, mut writes) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut probes = FuturesUnordered::new();
+        let mut writes = FuturesUnordered::new();
         let mut report_at = now();
         monitor.update(&term.reader.load(), now());
         while term.is_current() {

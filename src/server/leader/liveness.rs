@@ -65,11 +65,10 @@ impl LeaderTask for LivenessMonitor {
 
     /// Runs a new judge until the term ends or the quorum is lost.
     async fn run(&self, term: &LeaderTerm) {
-        let (mut judge, mut probes) = (
-            LivenessJudge::new(self.timeouts).with_sockets(self.ping_sockets),
-            RunningProbes::new(),
-        );
-        let (mut pool, mut absent) = (self.pool.clone(), self.absent_agents.subscribe());
+        let mut judge = LivenessJudge::new(self.timeouts).with_sockets(self.ping_sockets);
+        let mut probes = RunningProbes::new();
+        let mut pool = self.pool.clone();
+        let mut absent = self.absent_agents.subscribe();
         let mut suspects = pool.watch_suspects();
         // The agents whose latest ping has revealed another gossip key.
         let mut locked_out = BTreeSet::new();
@@ -202,7 +201,8 @@ impl LivenessMonitor {
         }
         let local = ProbeResult::Contacts(self.contacts.query_and_prompt(&plan.callers));
         probes.push(Box::pin(std::future::ready(local)));
-        let (method, body) = (RpcMethod::Contacts, encode_message(&plan.callers));
+        let method = RpcMethod::Contacts;
+        let body = encode_message(&plan.callers);
         let call = RpcCall { method, body, timeout: time_limit, connect_timeout: time_limit };
         for peer in cluster.peers.iter().filter(|peer| Some(peer.id) != cluster.leader) {
             probes.push(Box::pin(self.query_contacts(peer.address, call.clone())));

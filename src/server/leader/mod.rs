@@ -110,7 +110,8 @@ pub(crate) fn spawn_tasks(
 fn spawn<T: LeaderTask>(tasks: &mut TaskGroup<'_>, server: &LeaderTerm, task: Arc<T>) {
     let server = server.clone();
     tasks.spawn(T::NAME, || async move {
-        let (task, server) = (&task, &server);
+        let task = &task;
+        let server = &server;
         let run = |number| async move { task.run(&LeaderTerm { number, ..server.clone() }).await };
         run_in_own_terms(server.raft.watch_leadership(), run, || task.clean_up()).await;
     });

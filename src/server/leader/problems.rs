@@ -33,7 +33,8 @@ impl LeaderTask for ClusterMonitor {
             let overdue = deadline.and_then(|it| describe_overdue_backup(&it.value, clock::now()));
             self.problems.set(ProblemSource::Backups, overdue);
             if let Some((pool, router)) = &self.wan {
-                let (servers, names) = (pool.members(), router.remote_datacenters());
+                let servers = pool.members();
+                let names = router.remote_datacenters();
                 let blocked =
                     join_all(names.iter().map(|it| probe_rpc_ports(router, it, &servers))).await;
                 let unreachable = describe_unreachable_datacenters(&servers);
@@ -58,7 +59,8 @@ fn describe_unreachable_datacenters(servers: &[Member]) -> Vec<AgentProblem> {
         let servers = servers.iter().filter(|it| it.status == status);
         servers.filter_map(|it| Datacenter::new(it.tags.datacenter()?).ok()).collect()
     };
-    let (failed, alive) = (with_status(MemberStatus::Failed), with_status(MemberStatus::Alive));
+    let failed = with_status(MemberStatus::Failed);
+    let alive = with_status(MemberStatus::Alive);
     let problems = failed.difference(&alive).map(|name| {
         let cause = format!("no server of the datacenter {name} is reachable");
         let next_step =

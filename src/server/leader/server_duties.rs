@@ -64,8 +64,8 @@ impl ServerDuties {
     /// Removes old tombstones and unfinished snapshot uploads. Followers measure their age too, so
     /// that elections do not postpone the removal.
     async fn reap(&self) {
-        let (mut tombstones, mut uploads) =
-            (TombstoneReaper::default(), StagedRestoreReaper::default());
+        let mut tombstones = TombstoneReaper::default();
+        let mut uploads = StagedRestoreReaper::default();
         loop {
             let commands = [
                 tombstones.plan_tombstone_removal(clock::now(), &self.reader.load()),
@@ -83,7 +83,8 @@ impl ServerDuties {
 
     /// Gives new members their `serfHealth` while gossip does not reach the leader.
     async fn introduce_members_to_leader(&self) {
-        let (mut pool, mut leadership) = (self.members.clone(), self.raft.watch_leadership());
+        let mut pool = self.members.clone();
+        let mut leadership = self.raft.watch_leadership();
         loop {
             let members = pool.members();
             let is_needed = find_leader_outside_gossip(&self.raft, &members).is_some();

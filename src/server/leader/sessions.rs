@@ -20,7 +20,8 @@ impl LeaderTask for SessionExpiry {
     const NAME: &'static str = "session expiry";
 
     async fn run(&self, term: &LeaderTerm) {
-        let (mut timers, renewals) = (SessionTimers::default(), term.raft.renewals());
+        let mut timers = SessionTimers::default();
+        let renewals = term.raft.renewals();
         let mut changed = term.reader.register_waiter(vec![Topic::Sessions]);
         // The time is monotonic, so that a step of the wall clock cannot expire a session.
         let started = clock::monotonic();

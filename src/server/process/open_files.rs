@@ -117,8 +117,9 @@ mod tests {
         for (limit, expected) in cases {
             let files = OpenFileBudget::from_limit(limit);
             let OpenFileBudget { http_connections: http, dns_connections: dns, .. } = files;
-            let (rpc, queries, checks) =
-                (files.rpc_connections, files.forwarded_queries, files.checks);
+            let rpc = files.rpc_connections;
+            let queries = files.forwarded_queries;
+            let checks = files.checks;
             let shares = [http, dns, rpc, queries, checks.scripts_max, checks.sockets_max];
             assert_eq!(shares, expected, "{limit}");
             assert!(shares.iter().all(|share| 0 < *share), "{limit}: {shares:?}");

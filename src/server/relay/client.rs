@@ -62,7 +62,8 @@ impl RelayConnection {
             request_started: Notify::new(),
             last_read: Mutex::new(Instant::now()),
         });
-        let (updated, watched) = (Arc::clone(&activity), Arc::clone(&activity));
+        let updated = Arc::clone(&activity);
+        let watched = Arc::clone(&activity);
         let stream =
             InspectReader::new(stream, move |_| *lock(&updated.last_read) = Instant::now());
         let (sender, mut connection) = Builder::new()
@@ -80,8 +81,8 @@ impl RelayConnection {
             .initial_connection_window_size(RELAY_STREAM_WINDOW_BYTES * RELAYED_REQUESTS_MAX)
             .handshake(stream)
             .await?;
-        let (pings, tasks) =
-            (connection.ping_pong().ok_or(Reason::INTERNAL_ERROR)?, ConnectionTasks::default());
+        let pings = connection.ping_pong().ok_or(Reason::INTERNAL_ERROR)?;
+        let tasks = ConnectionTasks::default();
         tasks.spawn(async move {
             let result = tokio::select! {
                 biased;

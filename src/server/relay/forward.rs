@@ -77,7 +77,9 @@ impl<D: Dialer> ServerRelayInner<D> {
             READ_METHODS.contains(&head.method) && copy.as_ref().is_some_and(Bytes::is_empty);
         let mut non_blocking_uri = if is_read { strip_blocking_params(&head.uri) } else { None };
         let mut request = Request::from_parts(head.clone(), ());
-        let (started, mut retries, mut leaderless) = (Instant::now(), 0, BTreeSet::new());
+        let started = Instant::now();
+        let mut retries = 0;
+        let mut leaderless = BTreeSet::new();
         let mut overloaded = BTreeSet::new();
         let mut deadline =
             Instant::now() + self.route.timeout_adjusted_for_outage(self.hold_timeout);

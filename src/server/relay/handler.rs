@@ -121,7 +121,8 @@ async fn serve(
     stop: &CancellationToken,
     shedding: impl Future<Output = ()>,
 ) {
-    let (stream, tasks) = (SharedStream::new(stream), ConnectionTasks::default());
+    let stream = SharedStream::new(stream);
+    let tasks = ConnectionTasks::default();
     let handle = |request| {
         metrics::counter!("consul.rpc.request").increment(1);
         dispatch_request(&*open.api, peer, request).map(|mut response| {

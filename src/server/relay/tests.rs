@@ -42,8 +42,10 @@ struct RelayHarness {
 impl RelayHarness {
     /// Starts one server for each API. The agent tries the first one first.
     fn new(apis: Vec<Arc<dyn HttpService>>) -> Self {
-        let (network, route) = (RpcTestNetwork::default(), ServerRoute::new(1));
-        let (mut rpc, mut servers) = (Vec::new(), Vec::new());
+        let network = RpcTestNetwork::default();
+        let route = ServerRoute::new(1);
+        let mut rpc = Vec::new();
+        let mut servers = Vec::new();
         let shedding = watch::Sender::new(false);
         for (number, api) in (1..).zip(apis) {
             let requests = RelayHandler::default();
@@ -216,10 +218,12 @@ async fn snapshot_is_relayed_both_ways() {
 
 #[tokio::test(start_paused = true)]
 async fn read_is_retried_after_disconnect_but_write_is_not() {
-    let (hanging, server) = (Arc::new(HangingApi::default()), leader_server());
+    let hanging = Arc::new(HangingApi::default());
+    let server = leader_server();
     let harness = RelayHarness::new(vec![hanging.clone(), server.router.clone()]);
     let breaks = |number| {
-        let (harness, hanging) = (&harness, &hanging);
+        let harness = &harness;
+        let hanging = &hanging;
         async move {
             hanging.0.notified().await;
             harness.network.cut_link(number);
@@ -240,7 +244,8 @@ async fn read_is_retried_after_disconnect_but_write_is_not() {
 
 #[tokio::test(start_paused = true)]
 async fn requests_fail_over_from_shedding_server() {
-    let (stalled, working) = (Arc::new(HangingApi::default()), leader_server());
+    let stalled = Arc::new(HangingApi::default());
+    let working = leader_server();
     let harness = RelayHarness::new(vec![stalled.clone(), working.router.clone()]);
     let write = async {
         stalled.0.notified().await;
@@ -256,7 +261,8 @@ async fn requests_fail_over_from_shedding_server() {
 
 #[tokio::test(start_paused = true)]
 async fn frozen_server_causes_failover() {
-    let (frozen, server) = (leader_server(), leader_server());
+    let frozen = leader_server();
+    let server = leader_server();
     let harness = RelayHarness::new(vec![frozen.router.clone(), server.router.clone()]);
     server.request("PUT /v1/kv/first one").await;
     let freezes = async {
@@ -275,7 +281,8 @@ async fn frozen_server_causes_failover() {
 
 #[tokio::test(start_paused = true)]
 async fn cached_read_of_a_recovered_datacenter_does_not_wait_for_its_old_index() {
-    let (lost, recovered) = (leader_server(), leader_server());
+    let lost = leader_server();
+    let recovered = leader_server();
     let harness = RelayHarness::new(vec![lost.router.clone(), recovered.router.clone()]);
     // A server forwards such a read, because it has no cache of responses.
     let rules = HttpRules { allows_cached: false, ..HttpRules::default() };
@@ -317,7 +324,8 @@ async fn request_waits_for_server_until_hold_timeout() {
 
 #[tokio::test(start_paused = true)]
 async fn server_or_agent_shutdown_loses_no_request() {
-    let (first, second) = (leader_server(), leader_server());
+    let first = leader_server();
+    let second = leader_server();
     let harness = RelayHarness::new(vec![first.router.clone(), second.router.clone()]);
     harness.request("GET /v1/kv/none").await;
     let ((), responses) =
@@ -421,7 +429,8 @@ async fn http1_clients_are_relayed() {
 
 #[tokio::test(start_paused = true)]
 async fn blocking_query_is_repeated_at_a_server_that_has_a_leader() {
-    let (cut_off, healthy) = (leader_server(), leader_server());
+    let cut_off = leader_server();
+    let healthy = leader_server();
     let harness = RelayHarness::new(vec![cut_off.router.clone(), healthy.router.clone()]);
     let started = Instant::now();
     let changed = async {
@@ -468,7 +477,8 @@ impl HttpService for OverloadedApi {
 
 #[tokio::test(start_paused = true)]
 async fn request_that_gets_429_is_repeated_until_the_hold_timeout() {
-    let (server, started) = (leader_server(), Instant::now());
+    let server = leader_server();
+    let started = Instant::now();
     let harness = RelayHarness::new(vec![Arc::new(OverloadedApi), server.router.clone()]);
     assert!(put_key(&harness, 1).await.starts_with("200"));
     assert_eq!(started.elapsed().as_secs(), 0);

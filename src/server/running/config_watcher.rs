@@ -37,7 +37,8 @@ impl ConfigWatcher {
     pub(crate) async fn changed(&mut self) {
         loop {
             self.ticks.tick().await;
-            let (sources, previous) = (self.sources.clone(), self.last_scan.clone());
+            let sources = self.sources.clone();
+            let previous = self.last_scan.clone();
             // Scan on a blocking thread, because the disk may be slow.
             let Ok(current) = tokio::task::spawn_blocking(move || previous.rescan(&sources)).await
             else {

@@ -135,8 +135,9 @@ impl RunningAgent {
     /// secrets and without applying anything. Runs on a blocking thread, because processing large
     /// DNS zones takes seconds.
     pub(super) async fn outline(&self, source: OutlineSource) -> Result<ConfigOutline, String> {
-        let (sources, mut outline, files) =
-            (self.sources.clone(), self.outline.clone(), self.dns.zone_files.clone());
+        let sources = self.sources.clone();
+        let mut outline = self.outline.clone();
+        let files = self.dns.zone_files.clone();
         let running = self.config.clone();
         let work = move || match source {
             OutlineSource::Running => {
@@ -238,7 +239,9 @@ fn setting_keys(changes: &[ConfigChange], needs_restart: bool) -> Vec<&str> {
 
 /// Logs a summary of a reload. The individual service changes have already been logged.
 fn log_reload(before: &LocalView, after: &LocalView, settings: &[&str]) {
-    let (mut added, mut changed, mut removed) = (0, 0, 0);
+    let mut added = 0;
+    let mut changed = 0;
+    let mut removed = 0;
     for difference in before.services.diff(&after.services) {
         match difference {
             DiffItem::Add(..) => added += 1,

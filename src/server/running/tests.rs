@@ -39,7 +39,8 @@ fn raft_panic_exits_with_an_error_and_a_hint() {
 fn run_agent_until_raft_panics() {
     install_panic_hook();
     let flag = |key: &str, value: &str| {
-        let (flag, key) = (format!("-{key}"), key.to_owned());
+        let flag = format!("-{key}");
+        let key = key.to_owned();
         FlagSetting { flag, key, value: value.to_owned() }
     };
     let flags = vec![flag("ports.http", "0"), flag("ports.dns", "0")];

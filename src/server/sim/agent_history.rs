@@ -248,7 +248,8 @@ impl fmt::Display for InstanceState {
 impl fmt::Display for InstanceWrite {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { instance: (node, id), via, started, ended, state, result, is_visible } = self;
-        let (from, to) = (GoDuration(started.time), GoDuration(ended.time));
+        let from = GoDuration(started.time);
+        let to = GoDuration(ended.time);
         write!(out, "{from} to {to}, at {via}: {id} on {node} becomes {state}: {result:?}")?;
         if *is_visible { Ok(()) } else { write!(out, ", not visible") }
     }
@@ -257,7 +258,8 @@ impl fmt::Display for InstanceWrite {
 impl fmt::Display for AgentRead {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { agent, service, started, ended, healthy, .. } = self;
-        let (from, to) = (GoDuration(started.time), GoDuration(ended.time));
+        let from = GoDuration(started.time);
+        let to = GoDuration(ended.time);
         write!(out, "{from} to {to}, a{agent} has {healthy} healthy instances of {service}")
     }
 }

@@ -78,7 +78,9 @@ impl SimAgents {
     pub(super) fn agent(&self, number: u8) -> Option<SimAgent> {
         let handle = lock(&self.state).processes.get(&number)?.handle()?;
         let (cache, route) = handle.agent.remote_catalog()?;
-        let (cache, route, proposer) = (cache.clone(), route.clone(), handle.agent.proposer());
+        let cache = cache.clone();
+        let route = route.clone();
+        let proposer = handle.agent.proposer();
         Some(SimAgent { handle, cache, route, proposer })
     }
 
@@ -93,7 +95,8 @@ impl SimAgents {
         if state.process(number).is_some() {
             return None;
         }
-        let (name, ip) = (format!("a{number}"), state.ip(number));
+        let name = format!("a{number}");
+        let ip = state.ip(number);
         let data_dir_id = state.wipes.get(&number).unwrap_or(&0) * 100 + u64::from(number);
         let data_dir = state.dir.path().join(data_dir_id.to_string());
         let identity = Identity { name: &name, is_server: false, data_dir: &data_dir, data_dir_id };

@@ -191,8 +191,10 @@ enum OnFailure {
 
 /// Runs seeds in parallel on all CPUs.
 fn run_seeds(seeds: Range<u64>, on_failure: OnFailure) -> Result<String, String> {
-    let (started, next) = (Instant::now(), AtomicU64::new(seeds.start));
-    let (totals, failures) = (Mutex::new(RunTotals::default()), Mutex::new(BTreeMap::new()));
+    let started = Instant::now();
+    let next = AtomicU64::new(seeds.start);
+    let totals = Mutex::new(RunTotals::default());
+    let failures = Mutex::new(BTreeMap::new());
     // Progress output is only informational, so write errors are ignored.
     let print_progress = |text: String| drop(std::io::stderr().write_all(text.as_bytes()));
     let work = || {
@@ -219,7 +221,8 @@ fn run_seeds(seeds: Range<u64>, on_failure: OnFailure) -> Result<String, String>
             threads.spawn(work);
         }
     });
-    let (totals, failures) = (lock(&totals).summary(started.elapsed()), lock(&failures));
+    let totals = lock(&totals).summary(started.elapsed());
+    let failures = lock(&failures);
     let Some((seed, violations)) = failures.first_key_value() else { return Ok(totals) };
     let details = match on_failure {
         OnFailure::Shrink => describe_shrunk_script(&generate_script(*seed)),

@@ -194,7 +194,8 @@ impl Simulation {
         }
         let is_alive = |member: &&Member| member.status == MemberStatus::Alive;
         agents.iter().find_map(|handle| {
-            let (name, members) = (handle.name(), handle.agent.members());
+            let name = handle.name();
+            let members = handle.agent.members();
             let alive = members.iter().filter(is_alive).map(|member| member.name.to_string());
             let missing: Vec<String> = expected.difference(&alive.collect()).cloned().collect();
             (!missing.is_empty()).then(|| format!("{name} does not see {}", missing.join(", ")))

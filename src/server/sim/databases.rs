@@ -80,7 +80,8 @@ impl DatabaseWorkload {
             hosts.agents.numbers().map(HostId::Agent).chain(servers).take(3).collect();
         let has_evidence = script.steps.iter().any(|step| may_deregister(&step.action));
         let has_wrong_clock = script.steps.iter().any(|step| sets_clock(&step.action));
-        let (mut tasks, mut rng) = (JoinSet::new(), Rng::with_seed(script.seed));
+        let mut tasks = JoinSet::new();
+        let mut rng = Rng::with_seed(script.seed);
         let databases =
             [(RELIABLE_DATABASE, true), ("failing-db", false)].map(|(name, is_reliable)| {
                 let database = Arc::new(Database {
@@ -199,10 +200,12 @@ impl Database {
 
     /// Listens unless the instance is failing. After a power cut, the primary starts slowly.
     async fn run_process(self: Arc<Self>, priority: u8) {
-        let (host, address) = (self.machines[usize::from(priority - 1)], self.address(priority));
+        let host = self.machines[usize::from(priority - 1)];
+        let address = self.address(priority);
         let net = &self.hosts.servers.net;
-        let (process, mut listeners, mut ready_at) =
-            (net.attach_process(address), BTreeMap::new(), Instant::now());
+        let process = net.attach_process(address);
+        let mut listeners = BTreeMap::new();
+        let mut ready_at = Instant::now();
         loop {
             let is_off = self.hosts.process(host).is_none()
                 && !net.has_working_link([self.hosts.ip(host), address]);
@@ -246,7 +249,8 @@ impl Database {
         let mut absences = [Duration::ZERO; 3];
         loop {
             sleep(SAMPLE_INTERVAL).await;
-            let (leaders, history) = (health.leaders(), &mut *lock(&self.history));
+            let leaders = health.leaders();
+            let history = &mut *lock(&self.history);
             for (host, absence) in self.machines.iter().zip(&mut absences) {
                 let is_connected = health.is_connected(*host, &leaders);
                 *absence = if is_connected { Duration::ZERO } else { *absence + SAMPLE_INTERVAL };

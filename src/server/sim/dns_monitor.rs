@@ -101,7 +101,8 @@ impl DnsMonitor {
 
     /// Starts querying each agent process as soon as it is running. Never returns.
     pub(super) async fn run(self) {
-        let (mut monitored, mut tasks) = (BTreeSet::new(), JoinSet::new());
+        let mut monitored = BTreeSet::new();
+        let mut tasks = JoinSet::new();
         loop {
             while let Some(ended) = tasks.try_join_next() {
                 monitored.remove(&ended.unwrap());

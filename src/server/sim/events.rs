@@ -37,7 +37,8 @@ pub(super) fn add_applications(script: &mut SimScript, rng: &mut Rng) {
     }
     script.steps.sort_by_key(|step| step.at);
     // These events come last, because the other faults would cut them short or hide their effects.
-    let (choice, at) = (rng.u8(0..8), script.steps.last().map_or(Duration::ZERO, |last| last.at));
+    let choice = rng.u8(0..8);
+    let at = script.steps.last().map_or(Duration::ZERO, |last| last.at);
     let mut builder = EventBuilder { script, rng, at };
     match choice {
         0 => builder.isolate_for_long(),
@@ -50,7 +51,8 @@ pub(super) fn add_applications(script: &mut SimScript, rng: &mut Rng) {
 
 /// Adds at most one event that an operator causes. The other steps keep their order and intervals.
 pub(super) fn add_operator_events(script: &mut SimScript, rng: &mut Rng) {
-    let (choice, at) = (rng.u8(0..8), script.steps.last().map_or(Duration::ZERO, |last| last.at));
+    let choice = rng.u8(0..8);
+    let at = script.steps.last().map_or(Duration::ZERO, |last| last.at);
     let is_enrolled = script.protection == Protection::Enrolled;
     let mut builder = EventBuilder { script, rng, at };
     match choice {
@@ -157,7 +159,8 @@ impl EventBuilder<'_> {
         if loses_data || self.script.has_applications || self.script.servers < 3 {
             return;
         }
-        let (server, end) = (NodeSelector::Server(self.rng.u8(1..=self.script.servers)), self.at);
+        let server = NodeSelector::Server(self.rng.u8(1..=self.script.servers));
+        let end = self.at;
         self.at = self.random_earlier_time();
         self.add_sequence(server, &[(Kill, 0), (CopyDisk, 0), (Start, 0)]);
         self.at = end;

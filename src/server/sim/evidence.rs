@@ -41,7 +41,8 @@ impl Simulation {
         }
         // A client agent subscribes to a service when it is first asked for it.
         find_wrong_answer(&hosts, &hosts.running()[0]).await;
-        let (started, mut hangs_until) = (Instant::now(), Instant::now());
+        let started = Instant::now();
+        let mut hangs_until = Instant::now();
         for step in &script.steps {
             sleep_until(started + step.at).await;
             self.apply(&step.action);
@@ -120,7 +121,8 @@ pub(super) async fn apply_instance_event(hosts: Hosts, number: u8, event: Instan
 }
 
 async fn register_with_own_token(hosts: &Hosts, number: u8, protection: Protection) {
-    let (agent, secret) = (hosts.handle(HostId::Agent(number)).unwrap(), token(SECRET, number));
+    let agent = hosts.handle(HostId::Agent(number)).unwrap();
+    let secret = token(SECRET, number);
     if protection != Protection::None {
         let identities = json!([{"ServiceName": SERVICE}]);
         let accessor = token(ACCESSOR, number);
@@ -132,7 +134,8 @@ async fn register_with_own_token(hosts: &Hosts, number: u8, protection: Protecti
 }
 
 async fn register(agent: &AgentHandle, token: &str, number: u8, release: u64) -> bool {
-    let (request, body) = (format!("PUT {REGISTER_PATH}"), instance(number, release).to_string());
+    let request = format!("PUT {REGISTER_PATH}");
+    let body = instance(number, release).to_string();
     agent.send_as(token, &request, body.as_bytes()).await.is_some_and(|it| it.status == 200)
 }
 
@@ -147,7 +150,8 @@ fn token(prefix: &str, number: u8) -> String {
 
 /// Returns the first server that reports no problem for a minute without interruption.
 async fn find_server_that_says_ok(hosts: &Hosts) -> Option<AgentHandle> {
-    let (deadline, mut ok_since) = (Instant::now() + OK_BEGIN_MAX, BTreeMap::new());
+    let deadline = Instant::now() + OK_BEGIN_MAX;
+    let mut ok_since = BTreeMap::new();
     while Instant::now() < deadline || !ok_since.is_empty() {
         let before = std::mem::take(&mut ok_since);
         for server in hosts.running().into_iter().filter(|it| it.agent.raft().is_some()) {
@@ -211,7 +215,8 @@ async fn find_wrong_answer(hosts: &Hosts, server: &AgentHandle) -> Option<String
             .iter()
             .any(|it| it.name.as_str() == agent.name() && it.status == MemberStatus::Alive)
     });
-    let (mut healthy, mut required) = (BTreeSet::<IpAddr>::new(), BTreeSet::new());
+    let mut healthy = BTreeSet::<IpAddr>::new();
+    let mut required = BTreeSet::new();
     for agent in &connected {
         let local = agent.agent.local_view();
         let Some(own) = local.services.get(SERVICE) else { continue };

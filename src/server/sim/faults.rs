@@ -140,7 +140,8 @@ impl Simulation {
                 while Instant::now() < end {
                     let response = agent.send("PUT /v1/kv/relayed", &Value::Null).await;
                     if let Some(failed) = response.filter(|it| it.status != 200) {
-                        let (name, reason) = (agent.name(), String::from_utf8_lossy(&failed.body));
+                        let name = agent.name();
+                        let reason = String::from_utf8_lossy(&failed.body);
                         return health.report(&format!("a write through {name} fails: {reason}"));
                     }
                     sleep(RELAYED_WRITE_PAUSE).await;

@@ -14,7 +14,8 @@ use crate::sim::site::Protection;
 /// lacks one by chance.
 pub(super) fn generate_fleet_script(seed: u64, number: u64) -> SimScript {
     let mut rng = Rng::with_seed(seed);
-    let (servers, agents) = (rng.choice([1, 3, 3, 3]).unwrap(), rng.u8(20..=24));
+    let servers = rng.choice([1, 3, 3, 3]).unwrap();
+    let agents = rng.u8(20..=24);
     let protection = if rng.u8(..4) == 0 { Protection::Acl } else { Protection::None };
     let script = SimScript {
         servers,

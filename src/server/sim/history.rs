@@ -54,7 +54,8 @@ pub(super) enum OperationResult {
 impl fmt::Display for ClientOperation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { client, server, started, ended, kind, key, expected, value, result, .. } = self;
-        let (from, to) = (GoDuration(started.time), GoDuration(ended.time));
+        let from = GoDuration(started.time);
+        let to = GoDuration(ended.time);
         write!(out, "{from} to {to}, c{client} at n{server}: {kind} k{key}")?;
         if kind.is_write() {
             write!(out, "={value}")?;

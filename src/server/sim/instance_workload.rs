@@ -117,7 +117,8 @@ impl InstanceWorkload {
     /// Moves `STEADY_SERVICE` between nodes. Each new instance is registered before the old one is
     /// deregistered, so the service always has a healthy instance.
     async fn keep_moving_always_healthy_service(mut self, stop: CancellationToken) {
-        let (nodes, mut old) = (nodes(), Self::first_always_healthy_instance());
+        let nodes = nodes();
+        let mut old = Self::first_always_healthy_instance();
         for number in 1.. {
             self.sleep_randomly().await;
             let new = WorkloadInstance::for_always_healthy_service(
@@ -154,8 +155,8 @@ impl InstanceWorkload {
     async fn write_once(&mut self, instance: &WorkloadInstance, state: InstanceState) -> bool {
         let Some(handle) = self.hosts.random_agent(&mut self.rng) else { return false };
         let state = state.with_write_number(lock(&self.history).next_write_number());
-        let (started, (request, body)) =
-            (self.recorder.now(), instance.to_request(state, self.rng.bool()));
+        let started = self.recorder.now();
+        let (request, body) = instance.to_request(state, self.rng.bool());
         let instance_key = (instance.node.clone(), instance.id.clone());
         let response = handle.send(request, &body).await;
         let view = handle.agent.reader().load_full();

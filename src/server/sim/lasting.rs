@@ -26,14 +26,15 @@ pub(super) fn generate_unrepaired_script(seed: u64, number: u64) -> SimScript {
         ..SimScript::default()
     };
     let mut builder = LastingBuilder { script, rng, at: Duration::ZERO };
-    let (number, kinds) = (usize::try_from(number).unwrap(), FAULTS.len() + ROLLBACKS.len());
+    let number = usize::try_from(number).unwrap();
+    let kinds = FAULTS.len() + ROLLBACKS.len();
     FAULTS.iter().chain(ROLLBACKS).nth(number % kinds).unwrap()(&mut builder);
     if !builder.script.has_rollback() && builder.rng.u8(..3) == 0 {
         builder.rng.choice(FAULTS).unwrap()(&mut builder);
     }
     // An agent that cannot store a change raises its own alarm, which would hide that the servers
     // raise none. The site therefore stays idle in every third round.
-    if number / kinds % 3 != 0 {
+    if !(number / kinds).is_multiple_of(3) {
         builder.change_instances();
     }
     builder.script

@@ -99,8 +99,8 @@ impl HealthMonitor {
             wrong.map(ToString::to_string).collect()
         };
         let find_at_leader = |is_right: &dyn Fn(&SimServer, &str) -> bool| -> Vec<String> {
-            let (names, leader) =
-                (selected.iter().map(|it| self.hosts.node_name(*it)), self.leaders().pop());
+            let names = selected.iter().map(|it| self.hosts.node_name(*it));
+            let leader = self.leaders().pop();
             names.filter(|name| !leader.as_ref().is_some_and(|it| is_right(it, name))).collect()
         };
         let find_peer = |leader: &SimServer, name: &str| {
@@ -131,7 +131,8 @@ impl HealthMonitor {
             }
         };
         if !wrong.is_empty() {
-            let (at, wrong) = (self.now(), wrong.join(", "));
+            let at = self.now();
+            let wrong = wrong.join(", ");
             state
                 .violations
                 .push(format!("at {at}, {expectation:?} is not as expected for {wrong}"));
@@ -139,7 +140,8 @@ impl HealthMonitor {
     }
 
     fn sample(&self, machines: &[HostId]) {
-        let (state, leaders) = (&mut *lock(&self.state), self.leaders());
+        let state = &mut *lock(&self.state);
+        let leaders = self.leaders();
         let is_active = |it: &&SimServer| {
             it.node.leader_contact().has_lease && !it.control.process.is_suspended()
         };

@@ -63,7 +63,8 @@ pub(super) async fn rotate_gossip_key(servers: &SimServers) -> Option<()> {
     let pools = send_to_leader(servers, "GET /v1/operator/keyring", &[]).await?.json();
     let old = pools[0]["PrimaryKeys"].as_object()?.keys().next()?.as_str();
     for (method, key) in [("POST", NEW_GOSSIP_KEY), ("PUT", NEW_GOSSIP_KEY), ("DELETE", old)] {
-        let (line, body) = (format!("{method} /v1/operator/keyring"), json!({"Key": key}));
+        let line = format!("{method} /v1/operator/keyring");
+        let body = json!({"Key": key});
         send_to_leader(servers, &line, body.to_string().as_bytes()).await?;
     }
     Some(())

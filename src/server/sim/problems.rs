@@ -19,7 +19,8 @@ pub(super) async fn change_problems(hosts: Hosts, mut rng: Rng) {
         sleep(Duration::from_millis(rng.u64(..2_000))).await;
         let Some(handle) = hosts.random_agent(&mut rng) else { continue };
         let number = rng.u8(..3);
-        let (service, text) = (ServiceName::new("workload").unwrap(), format!("cause {number}"));
+        let service = ServiceName::new("workload").unwrap();
+        let text = format!("cause {number}");
         let problem = rng.bool().then(|| AgentProblem::warning("workload", &text, "wait"));
         let notice = (number != 0).then_some(ServiceNotice {
             service,

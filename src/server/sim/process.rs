@@ -78,7 +78,8 @@ impl AgentProcess {
             refusal: OnceLock::new(),
         });
         let agent = Arc::new(OnceLock::new());
-        let (slot, serving) = (Arc::downgrade(&agent), control.serving.clone());
+        let slot = Arc::downgrade(&agent);
+        let serving = control.serving.clone();
         let Machine { host, disk, config, .. } = &control.machine;
         let options = FixtureOptions {
             sources: ConfigSources { fragments: vec![config.clone()], ..ConfigSources::default() },
@@ -93,7 +94,8 @@ impl AgentProcess {
                 serving.cancel();
             }),
         };
-        let (mut main, own) = (JoinSet::new(), Arc::clone(&control));
+        let mut main = JoinSet::new();
+        let own = Arc::clone(&control);
         main.spawn(async move {
             let Some(result) = own.run_in_process(fixture::run(options)).await else { return };
             own.exit_code.get_or_init(|| *result.as_ref().unwrap_or(&ExitCode::FAILURE));
@@ -233,7 +235,8 @@ impl AgentHandle {
             "{request} HTTP/1.0{headers}\r\nX-Consul-Token: {token}\r\nContent-Length: {length}\r\n\r\n"
         );
         let exchange = async {
-            let (mut stream, mut response) = (self.agent.connect_http(), Vec::new());
+            let mut stream = self.agent.connect_http();
+            let mut response = Vec::new();
             stream.write_all(&[head.as_bytes(), body].concat()).await.ok()?;
             stream.read_to_end(&mut response).await.ok()?;
             parse_response(&response)

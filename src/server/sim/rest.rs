@@ -76,7 +76,8 @@ async fn check_period(
 
 /// Returns the relative path and the size of each file in an agent's data directory.
 fn list_file_sizes(agent: &AgentHandle) -> BTreeSet<(PathBuf, u64)> {
-    let (mut dirs, mut files) = (vec![PathBuf::new()], BTreeSet::new());
+    let mut dirs = vec![PathBuf::new()];
+    let mut files = BTreeSet::new();
     while let Some(dir) = dirs.pop() {
         let entries = fs_err::read_dir(agent.control.machine.data_dir.join(&dir));
         for entry in entries.into_iter().flatten().flatten() {

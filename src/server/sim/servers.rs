@@ -279,7 +279,8 @@ impl SimServers {
     /// Returns the server, or `None` if it is not running.
     pub(crate) fn server(&self, number: u8) -> Option<SimServer> {
         let handle = lock(&self.state).processes.get(&number)?.handle()?;
-        let (node, reader) = (handle.agent.raft()?.clone(), handle.agent.reader());
+        let node = handle.agent.raft()?.clone();
+        let reader = handle.agent.reader();
         Some(SimServer { handle, node, reader })
     }
 
@@ -322,7 +323,8 @@ impl SimServers {
 
     /// Writes a key through a server.
     pub(crate) async fn set_key(&self, number: u8, key: &str) -> Result<Reply, ProposeError> {
-        let (key, value) = (KvKey::new(key).unwrap(), "value".to_owned().into());
+        let key = KvKey::new(key).unwrap();
+        let value = "value".to_owned().into();
         let set = Command::KvSet(KvSet { key, value, flags: 0, cas: None });
         self.raft_node(number).propose(&Principal::Agent, set).await
     }
@@ -369,7 +371,8 @@ impl SimServersState {
 
     /// Returns a server's configuration in HCL.
     fn config(&self, number: u8, disk: &SimDisk) -> String {
-        let (mut site, expect) = (self.site.clone(), self.bootstrap_expect);
+        let mut site = self.site.clone();
+        let expect = self.bootstrap_expect;
         let is_replacement = self.replacements.contains(&number);
         if is_replacement {
             site.seeds = vec!["seed".to_owned()];
@@ -384,8 +387,10 @@ impl SimServersState {
         } else {
             String::new()
         };
-        let (name, data_dir) = (self.node_name(number), disk.data_dir());
-        let (name, data_dir_id) = (name.as_str(), disk.id);
+        let name = self.node_name(number);
+        let data_dir = disk.data_dir();
+        let name = name.as_str();
+        let data_dir_id = disk.id;
         site.config(&Identity { name, is_server: true, data_dir, data_dir_id }) + &membership
     }
 }

@@ -162,8 +162,9 @@ impl Simulation {
             self.servers.clone().stop().await;
             return Ok(());
         }
-        let (stop, claims, agent_history) =
-            (CancellationToken::new(), Arc::default(), Arc::default());
+        let stop = CancellationToken::new();
+        let claims = Arc::default();
+        let agent_history = Arc::default();
         let mut clients = self.start_clients(script, &claims, &stop);
         // A restore brings back earlier verdicts.
         if !script.has_restore() {
@@ -186,7 +187,8 @@ impl Simulation {
         });
         let databases = (script.has_databases && !script.has_restore())
             .then(|| DatabaseWorkload::start(&self.hosts(), &self.health, script));
-        let (hosts, rng) = (self.hosts(), Rng::with_seed(script.seed));
+        let hosts = self.hosts();
+        let rng = Rng::with_seed(script.seed);
         let expected = tokio::select! {
             biased;
             expected = self.apply_steps(script, applications.as_ref()) => expected?,
@@ -270,8 +272,10 @@ impl Simulation {
             Some(capacity) => Some(TrafficAtRest::measure(&self.servers.net, capacity).await),
             None => None,
         };
-        let (started, offset) = (Instant::now(), self.recorder.now().time);
-        let (mut expected, mut end) = (Vec::new(), Duration::ZERO);
+        let started = Instant::now();
+        let offset = self.recorder.now().time;
+        let mut expected = Vec::new();
+        let mut end = Duration::ZERO;
         for step in &script.steps {
             sleep_until(started + step.at).await;
             self.dns.exempt_services_affected_by(&step.action);
@@ -337,7 +341,8 @@ impl Simulation {
         }
         if script.has_updates {
             for number in 1..=2 {
-                let (address, claims) = ([192, 0, 2, number].into(), Arc::clone(claims));
+                let address = [192, 0, 2, number].into();
+                let claims = Arc::clone(claims);
                 let updater =
                     UpdateClient { address, hosts: self.hosts(), claims, rng: self.rng.fork() };
                 clients.spawn(updater.run(stop.clone()));
@@ -373,7 +378,8 @@ impl Simulation {
     }
 
     pub(super) fn new_client(&mut self, number: u8, kinds: &[KvRequestKind]) -> KvClient {
-        let (servers, recorder) = (self.servers.clone(), self.recorder.clone());
+        let servers = self.servers.clone();
+        let recorder = self.recorder.clone();
         let kinds = if kinds.is_empty() {
             REQUEST_KINDS.map(|(_, kind)| kind).to_vec()
         } else {
@@ -415,7 +421,8 @@ impl Simulation {
             disk.set_sync_latency(Duration::ZERO);
             disk.set_nearly_full(false);
         }
-        let (hosts, all) = (self.hosts(), self.all_hosts());
+        let hosts = self.hosts();
+        let all = self.all_hosts();
         let processes: Vec<_> = all.iter().filter_map(|host| hosts.process(*host)).collect();
         for control in &processes {
             control.process.resume();
@@ -444,7 +451,8 @@ impl Simulation {
 
     /// Returns whether the leader lists the server as a cluster member.
     pub(super) fn is_raft_member(&self, number: u8) -> bool {
-        let (leader, server) = (current_leader(&self.servers), self.servers.server(number));
+        let leader = current_leader(&self.servers);
+        let server = self.servers.server(number);
         let cluster = leader.map(|leader| self.servers.raft_node(leader).cluster_status());
         // Without a leader the membership is unknown. Assume that the server is a member, so that
         // callers do not skip their checks for it.

@@ -48,7 +48,8 @@ impl Site {
     pub(super) fn config(&self, identity: &Identity<'_>) -> String {
         let Identity { name, is_server, data_dir, data_dir_id } = *identity;
         let id = format!("{data_dir_id:08}-0000-4000-8000-00000000000{}", u8::from(is_server));
-        let (data_dir, seeds) = (json!(data_dir), json!(self.seeds));
+        let data_dir = json!(data_dir);
+        let seeds = json!(self.seeds);
         let mut config = format!(
             r#"node_name = "{name}"  node_id = "{id}"  server = {is_server}
             data_dir = {data_dir}  retry_join = {seeds}  ports {{ serf_wan = -1 }}
@@ -99,7 +100,8 @@ impl Site {
             }
             Protection::Enrolled => {
                 let file = server.control.machine.data_dir.join("management.token");
-                let (generated, all) = (fs_err::read_to_string(file).unwrap(), "global-management");
+                let generated = fs_err::read_to_string(file).unwrap();
+                let all = "global-management";
                 let token = json!({"SecretID": OPERATOR_TOKEN, "Policies": [{"Name": all}]});
                 put_until_accepted(server, generated.trim(), "/v1/acl/token", token).await;
                 self.join_tokens = Some([invite(server, false).await, invite(server, true).await]);
@@ -129,7 +131,8 @@ pub(super) async fn put_until_accepted(
     path: &str,
     body: Value,
 ) -> Value {
-    let (request, body) = (format!("PUT {path}"), body.to_string());
+    let request = format!("PUT {path}");
+    let body = body.to_string();
     let mut failure = None;
     for _ in 0..ATTEMPTS_MAX {
         match agent.send_as(token, &request, body.as_bytes()).await {

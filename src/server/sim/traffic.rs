@@ -29,7 +29,8 @@ impl TrafficAtRest {
     /// Must be called when the last fault ends.
     pub(super) async fn check_recovery(&self, net: &SimNetwork) -> Result<(), String> {
         let limit = self.kbit_per_second_max;
-        let (mut rates, mut last) = (Vec::new(), measure_rate(net).await);
+        let mut rates = Vec::new();
+        let mut last = measure_rate(net).await;
         while rates.len() < RECOVERY_PERIODS || (limit < last && rates.len() < self.periods_max) {
             rates.push(last);
             last = measure_rate(net).await;

@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn wildcard_implies_the_other_family() {
-        let (absent, taken) = (Some(Errno::EAFNOSUPPORT), Some(Errno::EADDRINUSE));
+        let absent = Some(Errno::EAFNOSUPPORT);
+        let taken = Some(Errno::EADDRINUSE);
         for (configured, is_dual_stack, errno, expected, warnings) in [
             ("0.0.0.0", true, None, "0.0.0.0 ::", 0),
             ("::", true, None, ":: 0.0.0.0", 0),
@@ -150,7 +151,8 @@ mod tests {
 
     #[test]
     fn ephemeral_port_is_free_in_both_families() {
-        let (wildcard, mut next_port) = ([IpAddr::from(Ipv4Addr::UNSPECIFIED)], 40_000);
+        let wildcard = [IpAddr::from(Ipv4Addr::UNSPECIFIED)];
+        let mut next_port = 40_000;
         let bound =
             DualStackBinder::new(true).bind_all(&wildcard, Some(0), |address| {
                 match address.port() {

@@ -28,7 +28,8 @@ impl InheritedSockets {
     /// Takes the sockets out of systemd's store. This modifies the environment, so call it before
     /// starting any other thread.
     pub(crate) fn from_env() -> Self {
-        let (mut passed, mut inherited) = (ListenFd::from_env(), Self::default());
+        let mut passed = ListenFd::from_env();
+        let mut inherited = Self::default();
         for number in 0..passed.len() {
             inherited.udp.extend(passed.take_udp_socket(number).ok().flatten());
             inherited.tcp.extend(passed.take_tcp_listener(number).ok().flatten());

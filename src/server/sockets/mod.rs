@@ -123,7 +123,8 @@ fn bind_unencrypted_dns(
     binder: &mut DualStackBinder,
     mut inherited: InheritedSockets,
 ) -> Result<Vec<(UdpSockets, TcpListener)>, ServerError> {
-    let (ips, port) = (config.dns_addrs(), config.ports.dns);
+    let ips = config.dns_addrs();
+    let port = config.ports.dns;
     let implied = ips.iter().filter_map(|ip| binder.other_family_wildcard(*ip, ips));
     let wanted = ips.iter().copied().chain(implied);
     let mut reusable: Vec<_> =
@@ -149,7 +150,8 @@ fn bind_dns_udp_and_tcp(address: SocketAddr) -> Result<(UdpSockets, TcpListener)
             Ok(tcp) => return Ok((udp, tcp)),
             Err(_) if address.port() == 0 && tries < BIND_TRIES_MAX => tries += 1,
             Err(source) => {
-                let (purpose, address) = ("DNS over TCP", udp.address);
+                let purpose = "DNS over TCP";
+                let address = udp.address;
                 return Err(ServerError::Bind { purpose, address, source });
             }
         }
@@ -162,7 +164,8 @@ fn bind_encrypted_dns(
     tls: &AgentTls,
     binder: &mut DualStackBinder,
 ) -> Result<Vec<EncryptedListener>, ServerError> {
-    let (ips, ports) = (config.dns_addrs(), &config.ports);
+    let ips = config.dns_addrs();
+    let ports = &config.ports;
     let over_tls = binder.bind_all(ips, ports.dns_tls, |bind_address| {
         bind_tcp_and_return_port(bind_address, "DNS over TLS")
     })?;

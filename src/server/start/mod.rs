@@ -69,7 +69,8 @@ pub(crate) async fn start(
     let tls = AgentTls::new(&config.tls, settings::server_cert_names(&config))?;
     config.dns_signing.check_keys()?;
     let sockets = host.bind_sockets(&config, &tls)?;
-    let (http, cluster) = (sockets.http_addresses(), sockets.cluster.addresses.clone());
+    let http = sockets.http_addresses();
+    let cluster = sockets.cluster.addresses.clone();
     let identity = AgentIdentity { dns: sockets.dns_addresses(), ..identity };
     let process =
         host.set_up_process(&config, &build_banner(&config, &identity, &http, &cluster))?;
@@ -141,7 +142,8 @@ async fn start_components(
     let mut tasks = JoinSet::new();
     let group = &mut TaskGroup(&mut tasks, &shutdown.http);
     spawn_monitoring_tasks(&handle, &tls, group);
-    let (tokens, own_agent) = (catalog.tokens.clone(), agent.clone());
+    let tokens = catalog.tokens.clone();
+    let own_agent = agent.clone();
     group.spawn("service token", || forward_service_token(tokens, own_agent));
     let renewer = CertificateRenewer::new(context, &cluster.lan_pool, &tls, credentials);
     if let Some(renewer) = renewer {
@@ -257,11 +259,13 @@ fn spawn_monitoring_tasks(
     tls: &AgentTls,
     group: &mut TaskGroup<'_>,
 ) {
-    let (metrics, tls) = (handle.metrics.clone(), tls.clone());
+    let metrics = handle.metrics.clone();
+    let tls = tls.clone();
     handle.members.spawn_event_delivery(&handle.agent, group);
     group.spawn("metrics", || metrics.rotate_intervals_periodically());
-    let (diagnostics, node, members) =
-        (Arc::clone(&handle.diagnostics), handle.identity.node.clone(), handle.members.clone());
+    let diagnostics = Arc::clone(&handle.diagnostics);
+    let node = handle.identity.node.clone();
+    let members = handle.members.clone();
     group.spawn("history of members", || diagnostics.record_member_changes(node, members));
     if handle.role.remote_catalog().is_none() {
         let handle = Arc::clone(handle);
@@ -270,20 +274,22 @@ fn spawn_monitoring_tasks(
         });
     }
     if handle.diagnostics.audit.is_some() {
-        let (diagnostics, problems) =
-            (Arc::clone(&handle.diagnostics), handle.problems.own.clone());
+        let diagnostics = Arc::clone(&handle.diagnostics);
+        let problems = handle.problems.own.clone();
         group.spawn("audit log", || async move {
             if let Some(log) = &diagnostics.audit {
                 log.save_continuously(&problems).await;
             }
         });
     }
-    let (guard, members) = (Arc::clone(&handle.duplicate_guard), handle.members.clone());
+    let guard = Arc::clone(&handle.duplicate_guard);
+    let members = handle.members.clone();
     group.spawn("duplicate cluster", || guard.run(members));
-    let (exchange, problems) = (Arc::clone(&handle.problems), handle.problems.own.clone());
+    let exchange = Arc::clone(&handle.problems);
+    let problems = handle.problems.own.clone();
     group.spawn("problems", || exchange.run());
-    let (overlay, proposer) =
-        (Arc::clone(&handle.dns.responder.overlay), Arc::clone(&handle.proposer));
+    let overlay = Arc::clone(&handle.dns.responder.overlay);
+    let proposer = Arc::clone(&handle.proposer);
     group.spawn("DNS overlay", || overlay.track_sync(proposer));
     group.spawn("certificates", || certificates::monitor_certificate_expiry(tls, problems));
 }
@@ -296,7 +302,9 @@ fn spawn_catalog_tasks(
     tasks: &mut TaskGroup<'_>,
 ) {
     let ClusterContext { config, identity, catalog, dns } = context;
-    let (node, responder, members) = (&identity.node, &dns.handler.responder, &cluster.lan_pool);
+    let node = &identity.node;
+    let responder = &dns.handler.responder;
+    let members = &cluster.lan_pool;
     let CatalogAccess { reader, proposer, backend, .. } = catalog.clone();
     if !config.settings.disable_coordinates {
         let reporter = CoordinateReporter {
@@ -308,7 +316,8 @@ fn spawn_catalog_tasks(
         };
         tasks.spawn("coordinates", || reporter.run());
     }
-    let (diagnostics, own_node) = (Arc::clone(&catalog.diagnostics), node.clone());
+    let diagnostics = Arc::clone(&catalog.diagnostics);
+    let own_node = node.clone();
     tasks.spawn("consumers", || diagnostics.track_consumers(own_node));
     if config.acl.enabled || config.may_adopt_acls() {
         let catalog = catalog.clone();
@@ -321,7 +330,8 @@ fn spawn_catalog_tasks(
     let raft = match &backend {
         CatalogBackend::Raft(raft) => raft,
         CatalogBackend::Remote(remote) => {
-            let (responder, cache) = (Arc::clone(responder), remote.cache.clone());
+            let responder = Arc::clone(responder);
+            let cache = remote.cache.clone();
             let selector = PrefetchSelector { responder, cache, members: members.clone() };
             tasks.spawn("prefetch", || selector.run());
             if let Some(data_dir) = config.data_dir.clone() {
@@ -382,7 +392,8 @@ fn limit_http(
     files: &OpenFileBudget,
     cluster: &ClusterService,
 ) -> ConnectionLimiter {
-    let (max, per_client_max) = (files.http_connections, config.limits.http_max_conns_per_client);
+    let max = files.http_connections;
+    let per_client_max = config.limits.http_max_conns_per_client;
     ConnectionLimiter::new(CONNECTION_METRICS, max, per_client_max)
         .sharing(max - files.shared_connections, &cluster.shared_connections)
 }

@@ -23,8 +23,8 @@ impl<'a> ConsulTakeover<'a> {
     /// Returns the import to perform, or `None` if `import_dir` is not set or this agent has run
     /// before.
     pub(crate) fn find_pending_import(config: &'a Config) -> Option<Self> {
-        let (source, target) =
-            (config.settings.import_dir.as_deref()?, config.data_dir.as_deref()?);
+        let source = config.settings.import_dir.as_deref()?;
+        let target = config.data_dir.as_deref()?;
         lictor_agent::is_first_start(target).then_some(Self { source, target })
     }
 
@@ -67,7 +67,8 @@ impl<'a> ConsulTakeover<'a> {
         for note in lictor_config::describe_skipped_consul_files(self.source) {
             tracing::info!("{note}");
         }
-        let (services, checks) = (inherited.services.len(), inherited.checks.len());
+        let services = inherited.services.len();
+        let checks = inherited.checks.len();
         lictor_agent::import_consul_state(self.target, options, files, inherited).await?;
         tracing::info!(from = %self.source.display(), services, checks, "took over from Consul's agent");
         Ok(())

@@ -116,7 +116,8 @@ fn has_new_result(old: Option<&Check>, new: &Check) -> bool {
 
 /// Logs at most one change a second, so that an ordinary election causes no warning.
 pub(crate) async fn log_leader_changes(proposer: &dyn Proposer) {
-    let (mut leadership, mut logged) = (proposer.watch_leadership(), None);
+    let mut leadership = proposer.watch_leadership();
+    let mut logged = None;
     loop {
         let ClusterStatus { leader, is_leader, term, peers, .. } = proposer.cluster_status();
         if logged != leader && leader.is_none() {
@@ -144,7 +145,8 @@ fn log_row(node: &str, change: RowChange<'_>) {
         }
         RowChange::Node(..) => tracing::info!(node, by, "Deregistered node"),
         RowChange::Service(None, Some(new)) => {
-            let (service, name) = (new.id.as_str(), new.name.as_str());
+            let service = new.id.as_str();
+            let name = new.name.as_str();
             tracing::info!(service, name, port = new.port, node, by, "Registered service");
             if let Some(warning) = new.name.dns_warning() {
                 tracing::warn!(service, node, "{warning}");
@@ -199,7 +201,8 @@ mod tests {
             });
             serde_json::from_value(check).unwrap()
         };
-        let (starting, failed) = (check(Some("5s"), false), check(Some("5s"), true));
+        let starting = check(Some("5s"), false);
+        let failed = check(Some("5s"), true);
         assert!(!has_new_result(None, &starting));
         assert!(has_new_result(Some(&starting), &failed));
         assert!(!has_new_result(Some(&failed), &failed));

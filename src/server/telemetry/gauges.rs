@@ -78,7 +78,8 @@ fn set_agent_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatus) {
 
 #[expect(clippy::cast_precision_loss, reason = "metric values are floats")]
 fn set_server_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatus) {
-    let (view, members) = (handle.reader.load(), handle.members.members());
+    let view = handle.reader.load();
+    let members = handle.members.members();
     let servers = cluster.confirmed_servers(&view, &members);
     let health =
         cluster.compute_server_health(&handle.identity.node, &servers, &view.autopilot_settings());

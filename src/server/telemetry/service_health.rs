@@ -13,8 +13,9 @@ use crate::api_backend::RunningAgentHandle;
 /// Returns the number of problems, the number of services in each state, and the gauges of the most
 /// severe services.
 pub(crate) fn service_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatus) -> Vec<Metric> {
-    let (view, settings, acl) =
-        (handle.reader.load(), handle.dns_settings(), Authorizer::allow_all());
+    let view = handle.reader.load();
+    let settings = handle.dns_settings();
+    let acl = Authorizer::allow_all();
     let mut summary = ClusterSummary::collect(handle, cluster, &handle.identity.node, &view, &acl);
     let evaluator =
         HealthEvaluator::new(&settings.selection, settings.only_passing, handle, handle.now());
@@ -35,7 +36,8 @@ pub(crate) fn service_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatu
         gauges.push(gauge("lictor.services", ("state", state.as_str()), count));
     }
     for service in services.iter().take(LABELED_SERVICES_MAX) {
-        let (label, is_down) = (("service", service.name), service.state() == ServiceState::Down);
+        let label = ("service", service.name);
+        let is_down = service.state() == ServiceState::Down;
         gauges.extend([
             gauge("lictor.service.down", label, usize::from(is_down)),
             gauge("lictor.service.healthy_instances", label, service.healthy_instances()),

@@ -223,7 +223,8 @@ impl StatsCollector<'_> {
         let local = (&self.handle.identity.node, self.handle.identity.id.as_str());
         let servers = self.cluster.peers.iter().map(|peer| {
             let suffrage = if peer.is_voter { "Voter" } else { "Nonvoter" };
-            let (id, address) = (peer.server_id_for_api(self.view, local), peer.address);
+            let id = peer.server_id_for_api(self.view, local);
+            let address = peer.address;
             format!("{{Suffrage:{suffrage} ID:{id} Address:{address}}}")
         });
         format!("[{}]", servers.collect::<Vec<_>>().join(" "))

@@ -44,8 +44,8 @@ struct StatsdSink {
 
 impl StatsdSink {
     async fn run(self, handle: Arc<RunningAgentHandle>) {
-        let (mut interval_ended, mut is_failing) =
-            (handle.metrics.interval_ended.subscribe(), false);
+        let mut interval_ended = handle.metrics.interval_ended.subscribe();
+        let mut is_failing = false;
         // DogStatsD tags each metric with the host itself, so the names omit it.
         let recorder = match self.tags {
             Some(_) => handle.metrics.without_hostname(),
@@ -56,8 +56,8 @@ impl StatsdSink {
                 block_in_place(|| collect_metrics(&handle, &recorder, MetricsWindow::Interval));
             let datagrams = pack_lines_into_datagrams(&self.format_lines(&snapshot));
             let sent = timeout(SEND_TIMEOUT, self.send(&datagrams)).await;
-            let (sent, address) =
-                (sent.unwrap_or_else(|elapsed| Err(elapsed.into())), &self.address);
+            let sent = sent.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            let address = &self.address;
             match (std::mem::replace(&mut is_failing, sent.is_err()), sent) {
                 (false, Err(error)) => {
                     tracing::warn!(address, %error, "failed to send metrics to statsd");

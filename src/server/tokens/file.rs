@@ -120,7 +120,8 @@ mod tests {
         let path = dir.path().join(FILE_NAME);
         save_token(&path, AgentTokenKind::Agent, secret("from-api")).unwrap();
         save_token(&path, AgentTokenKind::Dns, secret("dns")).unwrap();
-        let (default, agent) = (secret("edited"), secret("overridden"));
+        let default = secret("edited");
+        let agent = secret("overridden");
         let mut tokens = AgentTokens { default, agent, ..AgentTokens::default() };
         load_tokens(&path, &mut tokens);
         let loaded = [&tokens.default, &tokens.agent, &tokens.dns];

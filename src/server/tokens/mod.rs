@@ -200,7 +200,8 @@ impl CatalogTokenResolver {
         {
             return result;
         }
-        let (now, revision) = (clock::now(), view.table_revisions().acl);
+        let now = clock::now();
+        let revision = view.table_revisions().acl;
         let settings = self.agent_tokens.settings();
         let before = lock(&self.authorizers).get(secret.as_str()).cloned();
         if let Some(cached) = &before

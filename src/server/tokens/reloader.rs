@@ -29,7 +29,8 @@ impl TokenReloader {
             return;
         }
         tracing::warn!("a changed token takes effect as soon as a server can resolve it");
-        let (store, resolver) = (self.store.clone(), Arc::clone(&self.resolver));
+        let store = self.store.clone();
+        let resolver = Arc::clone(&self.resolver);
         self.retry.spawn(in_current_sim_process(async move {
             while !store.reload(tokens.clone(), &*resolver).await {
                 tokio::time::sleep(RETRY_INTERVAL).await;

@@ -80,8 +80,8 @@ impl TokenResolver for SecondaryTokenResolver {
         {
             return None;
         }
-        let (local, primary) =
-            (self.local.fetch_token(principal), self.primary.fetch_token(principal));
+        let local = self.local.fetch_token(principal);
+        let primary = self.primary.fetch_token(principal);
         let primary_reader = self.primary.reader.clone();
         Some(Box::pin(async move {
             match local {

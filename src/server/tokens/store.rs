@@ -35,7 +35,8 @@ impl AgentTokenStore {
     pub(crate) fn open(config: &Config) -> Self {
         let dir = if config.acl.persists_tokens { config.data_dir.as_ref() } else { None };
         let file_path = dir.map(|dir| dir.join(file::FILE_NAME));
-        let (mut tokens, mut from_api) = (config.acl.tokens.clone(), AgentTokens::default());
+        let mut tokens = config.acl.tokens.clone();
+        let mut from_api = AgentTokens::default();
         if let Some(path) = &file_path {
             file::load_tokens(path, &mut from_api);
             for kind in KINDS {
@@ -126,7 +127,8 @@ impl AgentTokenStore {
         mut after: AgentTokens,
         resolver: &dyn TokenResolver,
     ) -> bool {
-        let (before, mut is_complete) = (lock(&self.0.configured).clone(), true);
+        let before = lock(&self.0.configured).clone();
+        let mut is_complete = true;
         for (old, new) in [(before.default, &mut after.default), (before.dns, &mut after.dns)] {
             if old != *new
                 && let Some(secret) = new.clone()

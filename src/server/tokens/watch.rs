@@ -94,7 +94,8 @@ fn timer_runs_only_until_the_token_expires() {
         is_management: false,
         expires: Some(Now(5_000)),
     });
-    let (mut catalog, secret) = (Catalog::default(), SecretHash::from_secret("s"));
+    let mut catalog = Catalog::default();
+    let secret = SecretHash::from_secret("s");
     update_cached_token_grants(&mut catalog, Revision(1), secret, Some(&grants));
     let view = View::new(catalog);
     let timeouts = [2_000, 5_000].map(|now| time_until_expiry(&view, secret, Now(now)));

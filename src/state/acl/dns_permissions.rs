@@ -171,7 +171,8 @@ mod tests {
     fn catalog_rules_and_intersection_match_authorizers() {
         let mut rng = Rng::with_seed(1);
         for _ in 0..500 {
-            let (one, other) = (random_authorizer(&mut rng), random_authorizer(&mut rng));
+            let one = random_authorizer(&mut rng);
+            let other = random_authorizer(&mut rng);
             let copy = one.node_and_service_rules().to_authorizer();
             let both = one
                 .node_and_service_rules()

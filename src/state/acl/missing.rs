@@ -96,8 +96,8 @@ mod tests {
     use crate::acl::{Authorizer, DefaultPolicy, RuleSet};
 
     fn missing_rules_after(action: impl Fn(&Authorizer)) -> Vec<String> {
-        let (missing, accessor) =
-            (MissingRules::default(), UuidText::new("00000000-0000-0000-0000-000000000002"));
+        let missing = MissingRules::default();
+        let accessor = UuidText::new("00000000-0000-0000-0000-000000000002");
         let rules = RuleSet::new(DefaultPolicy::Allow).with_prefix_rule(
             NamedResource::Key,
             "ruled/",

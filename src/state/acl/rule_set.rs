@@ -309,9 +309,8 @@ impl RuleSet {
         prefix: &[u8],
         required: AccessLevel,
     ) -> bool {
-        let (rules, subject) = (self.rules_for_resource(kind), || {
-            Some(RuleSubject::Prefix(kind, String::from_utf8_lossy(prefix).into()))
-        });
+        let rules = self.rules_for_resource(kind);
+        let subject = || Some(RuleSubject::Prefix(kind, String::from_utf8_lossy(prefix).into()));
         rules.access_levels_under(prefix).all(|access| required <= access)
             && self.allows_by_rule_or_default(
                 rules.longest_prefix_access(prefix),

@@ -85,7 +85,8 @@ impl PolicyTemplate {
     pub fn generate_rules(self, name: &str) -> Vec<AclRule> {
         let exact = |kind, access| rule(RuleSubject::Exact(kind, name.to_owned()), access);
         let all = |kind, access| rule(RuleSubject::Prefix(kind, String::new()), access);
-        let (read, write) = (AccessLevel::Read, AccessLevel::Write);
+        let read = AccessLevel::Read;
+        let write = AccessLevel::Write;
         match self {
             Self::ApiGateway => {
                 vec![

@@ -154,7 +154,8 @@ impl Auditor {
         }
         let stated_author = is_sync.then(|| self.describe_stated_author(author));
         let caller = self.identify_caller(&requester, principal);
-        let (auditor, result) = (self, AuditResult::Unknown);
+        let auditor = self;
+        let result = AuditResult::Unknown;
         Some(Box::new(PendingAudit {
             auditor,
             requester,
@@ -180,7 +181,8 @@ impl Auditor {
             matches!(requester.credential, Credential::Other(_)) && result != AuditResult::Ok;
         let category = if is_unverified { AuditCategory::Denials } else { AuditCategory::Cluster };
         let changes = vec![DescribedChange::new(category, change)];
-        let (auditor, stated_author) = (self, None);
+        let auditor = self;
+        let stated_author = None;
         drop(PendingAudit {
             auditor,
             requester,
@@ -296,7 +298,8 @@ impl PendingAudit<'_> {
 
 impl Drop for PendingAudit<'_> {
     fn drop(&mut self) {
-        let (auditor, result) = (self.auditor, self.result);
+        let auditor = self.auditor;
+        let result = self.result;
         // A follower may have received a new token only while it waited for the leader.
         let caller = self.caller.take().or_else(|| auditor.identify(self.principal));
         let is_denial =

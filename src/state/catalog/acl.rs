@@ -185,7 +185,8 @@ impl Catalog {
     pub(in crate::catalog) fn token_grants_revision(&self, secret: SecretHash) -> Revision {
         let Some(token) = self.acl_token_by_secret(secret) else { return Revision(0) };
         let roles = token.roles.iter().filter_map(|id| self.acl.roles.get(id));
-        let (mut last, mut policies) = (token.modify_revision, token.policies.clone());
+        let mut last = token.modify_revision;
+        let mut policies = token.policies.clone();
         for role in roles {
             last = last.max(role.modify_revision);
             policies.extend(role.policies.iter().cloned());

@@ -58,7 +58,8 @@ impl Catalog {
                 return None;
             }
         }
-        let (mut changed, mut removed) = (Vec::new(), Vec::new());
+        let mut changed = Vec::new();
+        let mut removed = Vec::new();
         for key in keys {
             match service.instances.get(key) {
                 Some(instance) => changed.push(instance),
@@ -119,7 +120,8 @@ impl ServiceEntry {
         key: (NodeName, ServiceId),
         revision: Revision,
     ) {
-        let (since, is_older) = (self.revision_without_output(), revision < self.revision);
+        let since = self.revision_without_output();
+        let is_older = revision < self.revision;
         (self.revision, self.output_changes) =
             (self.revision.max(revision), OutputChanges::default());
         if is_older || since == Revision(0) || self.instances.len() < LARGE_SERVICE_MIN {
@@ -127,7 +129,8 @@ impl ServiceEntry {
             return;
         }
         let empty = || Box::new(RecentChanges { since, instances: Vector::new() });
-        let (log, change) = (self.changes.0.get_or_insert_with(empty), (revision, key));
+        let log = self.changes.0.get_or_insert_with(empty);
+        let change = (revision, key);
         if log.instances.back() != Some(&change) {
             log.instances.push_back(change);
         }

@@ -37,7 +37,8 @@ impl Catalog {
             entry.node = Arc::clone(node);
             entry.record_change(revision);
         } else {
-            let (services, checks) = (OrdMap::new(), OrdMap::new());
+            let services = OrdMap::new();
+            let checks = OrdMap::new();
             let node_checks = Arc::default();
             let node = Arc::clone(node);
             let digest = LazyDigest::default();
@@ -77,7 +78,8 @@ impl Catalog {
         });
         // Clone the node name from the catalog's entry instead of the argument, so that all
         // instances on the node share one string allocation.
-        let (name, node) = (service.name.clone(), entry.node.name.clone());
+        let name = service.name.clone();
+        let node = entry.node.name.clone();
         if let Some(ip) = service_ip(service) {
             self.service_addresses.insert((ip, name.clone(), node.clone(), id.clone()));
         }

@@ -42,7 +42,8 @@ impl Catalog {
 
     /// Inserts a session, which must not exist yet.
     pub(in crate::catalog) fn put_session(&mut self, session: &Arc<Session>) {
-        let (node, id) = (&session.node, session.id);
+        let node = &session.node;
+        let id = session.id;
         self.node_sessions.insert((node.clone(), id));
         for check in session.check_ids() {
             self.check_sessions.insert((node.clone(), check.clone(), id));

@@ -318,7 +318,8 @@ impl Catalog {
         id: &ServiceId,
     ) -> Option<String> {
         let service = self.nodes.get(node)?.services.get(id)?;
-        let (record, key) = (self.failovers.get(&service.name)?, (node.clone(), id.clone()));
+        let record = self.failovers.get(&service.name)?;
+        let key = (node.clone(), id.clone());
         Some(if record.replaced.contains_key(&key) {
             HOLD_REASON.to_owned()
         } else if record.held_since(&key, service).is_some() {

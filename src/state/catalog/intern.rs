@@ -117,7 +117,8 @@ mod tests {
     #[test]
     fn instances_share_repeated_strings() {
         // Short names are stored inline.
-        let (name, tag) = (&"web".repeat(20), &"v1".repeat(20));
+        let name = &"web".repeat(20);
+        let tag = &"v1".repeat(20);
         let catalog =
             build_catalog(&[register("n1", "a", name, tag), register("n2", "b", name, tag)]);
         // Strings must also be shared after the catalog is reloaded, as on a restart.

@@ -262,7 +262,8 @@ impl fmt::Display for TxnConflict {
             }
             Self::HolderDiffers { key, found, wanted } => {
                 let format_id = |id: &Option<SessionId>| id.map(String::from).unwrap_or_default();
-                let (found, wanted) = (format_id(found), format_id(wanted));
+                let found = format_id(found);
+                let wanted = format_id(wanted);
                 write!(
                     out,
                     "failed session check for key {key:?}, current session {found:?} != {wanted:?}"

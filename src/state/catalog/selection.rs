@@ -126,7 +126,8 @@ impl<'a> Selection<'a> {
     /// service uses priorities, `prefer` or `fail_open`.
     #[must_use]
     pub fn new(service: &ServiceEntry, criteria: InstanceCriteria<'a>) -> Self {
-        let (name, policy) = (service.name.folded(), criteria.policy);
+        let name = service.name.folded();
+        let policy = criteria.policy;
         let has_rules = 0 < service.prioritized_instances
             || policy.prefer.lookup(name) != Proximity::Anywhere
             || policy.fail_open.lookup(name).is_some();
@@ -144,7 +145,8 @@ impl<'a> Selection<'a> {
         let scope = criteria.policy.prefer.lookup(service.folded());
         let percent_max = criteria.policy.fail_open.lookup(service.folded());
         let mut selection = Self { criteria, scope, failing_open: None, best: Rank::default() };
-        let (mut healthy, mut failing) = (Vec::new(), Vec::new());
+        let mut healthy = Vec::new();
+        let mut failing = Vec::new();
         for instance in instances.filter(|it| criteria.mismatch(it).is_none()) {
             match instance.eligibility() {
                 Eligibility::Never => {}

@@ -176,7 +176,9 @@ impl<'p> HealthEvaluator<'p> {
     }
 
     fn selection(&self, service: &ServiceEntry) -> Selection<'_> {
-        let (acl, only_passing, policy) = (&self.acl, self.only_passing, self.policy);
+        let acl = &self.acl;
+        let only_passing = self.only_passing;
+        let policy = self.policy;
         let criteria = InstanceCriteria { acl, tag: None, port_name: None, only_passing, policy };
         Selection::new(service, criteria)
     }
@@ -233,7 +235,8 @@ fn to_failing_check(check: &Check, is_starting: bool, now: Now) -> Option<Failin
         Some(_) => check.cause(),
         None => check.cause_at(now),
     };
-    let (node, is_node_check) = (check.node.as_str(), check.service.is_none());
+    let node = check.node.as_str();
+    let is_node_check = check.service.is_none();
     Some(FailingCheck {
         node,
         texts: check.texts(),

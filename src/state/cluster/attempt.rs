@@ -75,7 +75,8 @@ mod tests {
 
     #[test]
     fn only_unapplied_or_idempotent_calls_are_retried() {
-        let (to, reason) = (([10, 0, 0, 1], 8300).into(), String::new());
+        let to = ([10, 0, 0, 1], 8300).into();
+        let reason = String::new();
         let unsent = RpcError::Unsent { to, reason: reason.clone() };
         let unanswered = RpcError::Unanswered { to, reason };
         let refused = RpcError::Refused("about to stop".to_owned());

@@ -147,7 +147,9 @@ mod tests {
         failure_tolerance: usize,
     ) {
         let local = NodeName::new("n1").unwrap();
-        let (address, port, tags) = ([127, 0, 0, 1].into(), 8301, Arc::default());
+        let address = [127, 0, 0, 1].into();
+        let port = 8301;
+        let tags = Arc::default();
         let members = [Member { name: local.clone(), address, port, tags, status }];
         let health = cluster.compute_server_health(&local, &members, &AutopilotConfig::default());
         let is_healthy = !healthy.is_empty() && !healthy.contains(&false);
@@ -223,7 +225,8 @@ mod tests {
 
     #[test]
     fn public_id_is_node_uuid_or_raft_id() {
-        let (view, local) = (View::default(), NodeName::new("n1").unwrap());
+        let view = View::default();
+        let local = NodeName::new("n1").unwrap();
         let ids = healthy_cluster(2)
             .peers
             .iter()

@@ -28,9 +28,12 @@ struct Benchmark {
 }
 
 pub(crate) async fn measure(options: BenchOptions, gossip: &Handle) -> io::Result<()> {
-    let (site, mut tasks) = (Site::start_servers(&options)?, JoinSet::new());
-    let (pool, tls) = (LightPool::start(gossip, &mut tasks)?, site.client_tls()?);
-    let (tally, has_daily_traffic) = (Mutex::default(), AtomicBool::new(false));
+    let site = Site::start_servers(&options)?;
+    let mut tasks = JoinSet::new();
+    let pool = LightPool::start(gossip, &mut tasks)?;
+    let tls = site.client_tls()?;
+    let tally = Mutex::default();
+    let has_daily_traffic = AtomicBool::new(false);
     let fleet = Arc::new(Fleet { options, pool, tls, tally, has_daily_traffic });
     let writer = LightAgent::new(&fleet, Machine(u16::MAX));
     let mut bench = Benchmark { site, fleet, writer, changes: 0, tasks };
@@ -49,8 +52,9 @@ pub(crate) async fn measure(options: BenchOptions, gossip: &Handle) -> io::Resul
 
 impl Benchmark {
     async fn start_cold(&mut self) -> io::Result<()> {
-        let (agents, started, cpu) =
-            (self.fleet.options.agents, Instant::now(), self.site.server_cpu());
+        let agents = self.fleet.options.agents;
+        let started = Instant::now();
+        let cpu = self.site.server_cpu();
         let mut ticks = interval(BOOT_INTERVAL);
         for machine in self.machines() {
             ticks.tick().await;
@@ -86,7 +90,8 @@ impl Benchmark {
     }
 
     async fn rest(&self) -> io::Result<()> {
-        let (seconds, cpu) = (f64::from(self.fleet.options.seconds), self.site.server_cpu());
+        let seconds = f64::from(self.fleet.options.seconds);
+        let cpu = self.site.server_cpu();
         sleep(Duration::from_secs_f64(seconds)).await;
         print_row(
             "rest, CPU per server (% of a core)",
@@ -110,7 +115,8 @@ impl Benchmark {
         sleep(Duration::from_secs_f64(seconds / 2.0)).await;
         let (cpu, _) = (self.site.server_cpu(), self.take_tally());
         sleep(Duration::from_secs_f64(seconds)).await;
-        let (cpu, tally) = (self.cpu_per_server_since(cpu), self.take_tally());
+        let cpu = self.cpu_per_server_since(cpu);
+        let tally = self.take_tally();
         let Tally { lookup_reports, coordinates, outputs, response_bytes, .. } = tally;
         print_row("ordinary day, lookup reports per second", lookup_reports as f64 / seconds);
         print_row("writes per second", (coordinates + outputs) as f64 / seconds);
@@ -125,7 +131,8 @@ impl Benchmark {
     }
 
     async fn make_single_changes(&mut self) -> io::Result<()> {
-        let (mut lags, mut sizes) = (Vec::new(), Vec::new());
+        let mut lags = Vec::new();
+        let mut sizes = Vec::new();
         for _ in 0..5 {
             let (write, tally) = self.change_and_wait().await?;
             lags.push(find_longest_lag(&[write], &tally) * 1e3);
@@ -139,17 +146,20 @@ impl Benchmark {
     }
 
     async fn deploy(&mut self) -> io::Result<()> {
-        let (seconds, started, cpu) =
-            (self.fleet.options.seconds, Instant::now(), self.site.server_cpu());
-        let (mut writes, mut times, mut ticks) =
-            (Vec::new(), Vec::new(), interval(DEPLOY_INTERVAL));
+        let seconds = self.fleet.options.seconds;
+        let started = Instant::now();
+        let cpu = self.site.server_cpu();
+        let mut writes = Vec::new();
+        let mut times = Vec::new();
+        let mut ticks = interval(DEPLOY_INTERVAL);
         while started.elapsed().as_secs() < seconds.into() {
             ticks.tick().await;
             let (revision, sent) = self.change().await?;
             times.push(sent.elapsed().as_secs_f64() * 1e3);
             writes.push((revision, sent));
         }
-        let (cpu, elapsed) = (self.cpu_per_server_since(cpu), started.elapsed().as_secs_f64());
+        let cpu = self.cpu_per_server_since(cpu);
+        let elapsed = started.elapsed().as_secs_f64();
         let responses = lock(&self.fleet.tally).responses as f64 / f64::from(SERVERS);
         let (_, tally) = self.change_and_wait().await?;
         print_row("deploy, writes per second (of 20)", writes.len() as f64 / elapsed);
@@ -181,7 +191,8 @@ impl Benchmark {
 
     async fn lose_zone(&mut self) -> io::Result<()> {
         let dead: Vec<_> = self.machines().filter(|it| it.is_in_lost_zone()).collect();
-        let (term, started) = (self.term().await, Instant::now());
+        let term = self.term().await;
+        let started = Instant::now();
         self.tasks.spawn(Arc::clone(&self.fleet.pool).lose_power(dead.clone()));
         self.wait_for_dns(|it| !it.is_in_lost_zone()).await?;
         print_row(

@@ -159,7 +159,8 @@ impl LightAgent {
 
     /// Downloads all prefetched services, and returns their size.
     pub(crate) async fn measure_prefetch(&self) -> usize {
-        let (mut prefetch, mut bytes) = (Prefetch::default(), 0);
+        let mut prefetch = Prefetch::default();
+        let mut bytes = 0;
         while prefetch.known == 0 {
             if let Some((response, size)) = self.fetch(&[], Duration::ZERO, Some(&prefetch)).await {
                 bytes += size;
@@ -182,7 +183,8 @@ impl LightAgent {
         let keys = keys.chain([json!({"node": self.machine.name()})]);
         let mut known: Vec<(ExcerptKey, u64)> =
             keys.filter_map(|key| Some((serde_json::from_value(key).ok()?, 0))).collect();
-        let (mut prefetch, mut due) = (Prefetch::default(), Instant::now());
+        let mut prefetch = Prefetch::default();
+        let mut due = Instant::now();
         while pool.is_live(self.machine) {
             let (patience, wanted) = match due.checked_duration_since(Instant::now()) {
                 Some(pause) => (pause, None),
@@ -200,7 +202,8 @@ impl LightAgent {
                 let excerpt = response.changed.iter().find(|(changed, _)| changed == key);
                 let read = excerpt.and_then(|(_, it)| Some((read_revision(it)?, it.len())));
                 let Some((revision, bytes)) = read else { continue };
-                let (old_revision, received) = (std::mem::replace(old, revision), Instant::now());
+                let old_revision = std::mem::replace(old, revision);
+                let received = Instant::now();
                 if index == 0 {
                     lock(tally).updates.push(Update { old_revision, revision, received, bytes });
                 }

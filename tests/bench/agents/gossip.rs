@@ -46,13 +46,15 @@ impl LightPool {
     /// The pool answers on `runtime`, which must have no other work. A real agent answers a probe at
     /// once, however busy the other agents are.
     pub(crate) fn start(runtime: &Handle, tasks: &mut JoinSet<()>) -> io::Result<Arc<Self>> {
-        let (wildcard, _context) =
-            (SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)), runtime.enter());
-        let (listener, socket) = (TcpSocket::new_v4()?, std::net::UdpSocket::bind(wildcard)?);
+        let wildcard = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT));
+        let _context = runtime.enter();
+        let listener = TcpSocket::new_v4()?;
+        let socket = std::net::UdpSocket::bind(wildcard)?;
         listener.bind(wildcard)?;
         socket.set_nonblocking(true)?;
         SockRef::from(&socket).set_recv_buffer_size(1 << 22)?;
-        let (socket, streams) = (UdpSocket::from_std(socket)?, Semaphore::new(STREAMS_MAX));
+        let socket = UdpSocket::from_std(socket)?;
+        let streams = Semaphore::new(STREAMS_MAX);
         let pool = Arc::new(Self {
             socket,
             live: Mutex::default(),
@@ -98,10 +100,10 @@ impl LightPool {
     /// Silences `dead`. Each survivor then keeps probing random members, and reports the dead ones.
     pub(crate) async fn lose_power(self: Arc<Self>, dead: Vec<Machine>) {
         lock(&self.live).retain(|it| dead.binary_search(it).is_err());
-        let (live, mut rng) =
-            (Vec::from_iter(lock(&self.live).clone()), fastrand::Rng::with_seed(1));
-        let (mut suspicions, mut ticks) =
-            (VecDeque::new(), interval(PROBE_PERIOD / TICKS_PER_PROBE));
+        let live = Vec::from_iter(lock(&self.live).clone());
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut suspicions = VecDeque::new();
+        let mut ticks = interval(PROBE_PERIOD / TICKS_PER_PROBE);
         ticks.reset_after(PROBE_PERIOD);
         for probers in live.chunks(live.len().div_ceil(TICKS_PER_PROBE as usize)).cycle() {
             ticks.tick().await;
@@ -145,7 +147,8 @@ impl LightPool {
     }
 
     fn answer_probe(&self, header: &Value, source: SocketAddr) -> Option<()> {
-        let (sender, target) = (header.get("f")?, header.get("t")?);
+        let sender = header.get("f")?;
+        let target = header.get("t")?;
         if (0..SERVERS).any(|it| address(it, 8301) == source) {
             lock(&self.servers).insert(source, sender.clone());
         }
@@ -166,7 +169,8 @@ impl LightPool {
             }
             _ => return None,
         };
-        let (probe, other) = (header.get("p"), header.get("o"));
+        let probe = header.get("p");
+        let other = header.get("o");
         let reply = json!({"f": target, "i": 0, "t": sender, "k": kind, "p": probe, "o": other});
         self.send(source, &reply, &[0, 0]);
         Some(())

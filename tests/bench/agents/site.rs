@@ -110,7 +110,8 @@ impl Site {
     }
 
     fn start_agent(&self, number: u8) -> io::Result<PinnedProcess> {
-        let (ip, is_server) = (address(number, 0).ip(), number < SERVERS);
+        let ip = address(number, 0).ip();
+        let is_server = number < SERVERS;
         let role = if is_server { "server" } else { "client" };
         let seeds: Vec<_> = (0..SERVERS).map(|it| address(it, 8301)).collect();
         let mut settings = vec![json!({

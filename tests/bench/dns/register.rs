@@ -35,7 +35,9 @@ pub(crate) fn register_all(http: SocketAddr, registrations: Vec<Value>) -> io::R
         let mut tasks = tokio::task::JoinSet::new();
         let share = registrations.len().div_ceil(CONNECTIONS).max(1);
         for share in registrations.chunks(share) {
-            let (client, url, share) = (client.clone(), url.clone(), share.to_vec());
+            let client = client.clone();
+            let url = url.clone();
+            let share = share.to_vec();
             tasks.spawn(async move {
                 for registration in share {
                     let request = client.put(&url).body(registration.to_string());

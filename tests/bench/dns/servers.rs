@@ -74,7 +74,8 @@ pub(crate) fn start(
 ) -> io::Result<BenchServer> {
     let dir = tempfile::tempdir()?;
     let core = options.server_core;
-    let (port, http_port) = (free_port()?, free_port()?);
+    let port = free_port()?;
+    let http_port = free_port()?;
     let dns = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let http = SocketAddr::from((Ipv4Addr::LOCALHOST, http_port));
     let mut server = match server_kind {

@@ -66,7 +66,8 @@ pub(crate) fn open_idle(
     let mut answer = [0; 4_096];
     for number in 0..count {
         // Use many source addresses, because servers limit the connections per client.
-        let (third, fourth) = (1 + number / 250, 1 + number % 250);
+        let third = 1 + number / 250;
+        let fourth = 1 + number % 250;
         let address = |byte| u8::try_from(byte).unwrap_or(u8::MAX);
         let source = Ipv4Addr::new(127, 0, address(third), address(fourth));
         let socket = Socket::new(Domain::IPV4, Type::STREAM, Some(Protocol::TCP))?;
@@ -132,7 +133,8 @@ impl TcpClient {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         self.buffer.extend_from_slice(chunk.get(..length).unwrap_or(&[]));
-        let (mut at, mut count) = (0, 0);
+        let mut at = 0;
+        let mut count = 0;
         while let Some(&[high, low]) = self.buffer.get(at..at + 2) {
             let end = at + 2 + usize::from(u16::from_be_bytes([high, low]));
             let Some(answer) = self.buffer.get(at + 2..end) else { break };

@@ -88,7 +88,8 @@ pub(crate) fn measure(options: &BenchOptions) -> io::Result<()> {
     let mut failed = 0;
     for round in 1..=options.rounds {
         for row in &mut rows {
-            let (scenario, answer_bytes) = (row.scenario, row.answer_bytes);
+            let scenario = row.scenario;
+            let answer_bytes = row.answer_bytes;
             for (server_kind, measurements) in &mut row.measurements {
                 let trial = Trial { scenario, server_kind: *server_kind, answer_bytes };
                 match run_trial(trial, &running, options) {
@@ -204,9 +205,11 @@ fn measure_load(
     server: &BenchServer,
     load: impl FnOnce() -> io::Result<LoadStats>,
 ) -> io::Result<Measurement> {
-    let (before, started) = (server.process.usage(), Instant::now());
+    let before = server.process.usage();
+    let started = Instant::now();
     let stats = load()?;
-    let (after, elapsed) = (server.process.usage(), started.elapsed());
+    let after = server.process.usage();
+    let elapsed = started.elapsed();
     per_answer_cost(before, after, elapsed, &stats)
 }
 
@@ -253,14 +256,16 @@ fn measure_cache_misses(
     queries: &QuerySource,
     plan: &LoadPlan,
 ) -> io::Result<Measurement> {
-    let (mut usage, mut elapsed, mut sum) =
-        (CpuUsage::default(), Duration::ZERO, LoadStats::default());
+    let mut usage = CpuUsage::default();
+    let mut elapsed = Duration::ZERO;
+    let mut sum = LoadStats::default();
     for round in 0..MISS_ROUNDS {
         if let Some(http) = server.http {
             register::register_all(http, data::address_changes(round))?;
             wait_until_idle(server);
         }
-        let (before, started) = (server.process.usage(), Instant::now());
+        let before = server.process.usage();
+        let started = Instant::now();
         let stats = load::run(queries, plan)?;
         let after = server.process.usage();
         elapsed += started.elapsed();
@@ -389,8 +394,9 @@ fn median_measurement(measurements: &[Measurement]) -> Option<Measurement> {
 
 /// Formats one measurement. `single_server.py` parses this line.
 fn format_progress(round: usize, trial: Trial, measurement: &Measurement) -> String {
-    let (scenario, server_kind, formatted) =
-        (trial.scenario.title(), trial.server_kind.title(), measurement.format_value());
+    let scenario = trial.scenario.title();
+    let server_kind = trial.server_kind.title();
+    let formatted = measurement.format_value();
     let Measurement { rate, timeslices, .. } = measurement;
     format!(
         "{round} {scenario:32} {server_kind:20} {formatted:>10} {rate:>9.0}/s {timeslices:>6.1} turns/1000"

@@ -25,7 +25,8 @@ pub(crate) fn run(
         connection.send(&request(number))?;
         number += 1;
     }
-    let (started, mut answers) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut answers = 0;
     while started.elapsed() < duration {
         pool.poll(100, |connection, _, status, _| {
             if status != 200 {

@@ -38,7 +38,8 @@ pub(crate) fn measure(options: &BenchOptions) -> io::Result<bool> {
         for round in 1..=options.rounds {
             for server_kind in &server_kinds {
                 for metric in measure_scenario(*scenario, *server_kind, options)? {
-                    let (name, value) = (metric.0.title(), metric.1);
+                    let name = metric.0.title();
+                    let value = metric.1;
                     // `single_server.py` parses this line.
                     print_progress(&format!(
                         "{round}: {}, {}, {name}: {value:.1}",

@@ -183,7 +183,8 @@ fn parse_frame(bytes: &[u8]) -> io::Result<Option<ResponseFrame>> {
     let mut lines = text.split("\r\n");
     let status = lines.next().and_then(|line| line.get(9..12)?.parse().ok());
     let status = status.ok_or_else(|| io_error("the response has an invalid status line"))?;
-    let (mut index, mut length) = (0, None);
+    let mut index = 0;
+    let mut length = None;
     for line in lines {
         let Some((name, value)) = line.split_once(": ") else { continue };
         if name.eq_ignore_ascii_case("x-consul-index") {

@@ -44,7 +44,8 @@ async fn main() -> io::Result<()> {
     let (client, agent) = serve_rpc(&mut servers).await?;
     println!("{:<12}{:<10}{:>12}{:>12}{:>8}", "callers", "bytes", "echo", "calls", "ratio");
     for (callers, bytes) in [(1, 16), (1, 64 * 1024), (64, 16), (64, 64 * 1024)] {
-        let (mut echo_time, mut rpc_time) = (Vec::new(), Vec::new());
+        let mut echo_time = Vec::new();
+        let mut rpc_time = Vec::new();
         for _ in 0..ROUNDS {
             echo_time.push(measure_echo(echo, callers, bytes).await?);
             rpc_time.push(measure_rpc(&client, agent, callers, bytes).await?);
@@ -111,8 +112,10 @@ async fn measure_echo(to: SocketAddr, callers: u32, bytes: usize) -> io::Result<
         let mut stream = TcpStream::connect(to).await?;
         stream.set_nodelay(true)?;
         tasks.spawn(async move {
-            let (sent, mut received) = (vec![7; bytes], vec![0; bytes]);
-            let (started, mut count) = (Instant::now(), 0_u32);
+            let sent = vec![7; bytes];
+            let mut received = vec![0; bytes];
+            let started = Instant::now();
+            let mut count = 0_u32;
             while started.elapsed() < ROUND_TIME {
                 stream.write_all(&sent).await?;
                 stream.read_exact(&mut received).await?;
@@ -137,7 +140,8 @@ async fn measure_rpc(
         let client = Arc::clone(client);
         tasks.spawn(async move {
             let body = Bytes::from(vec![7; bytes]);
-            let (started, mut count) = (Instant::now(), 0_u32);
+            let started = Instant::now();
+            let mut count = 0_u32;
             while started.elapsed() < ROUND_TIME {
                 let timeout = Duration::from_secs(5);
                 let body = body.clone();

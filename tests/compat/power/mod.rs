@@ -54,7 +54,8 @@ impl PowerLossDisk {
         for line in names.lines() {
             let (kind, rest) = line.split_once(' ').unwrap();
             let (id, name) = rest.split_once(' ').unwrap();
-            let (copy, target) = (self.path("kept").join(id), dir.join(name));
+            let copy = self.path("kept").join(id);
+            let target = dir.join(name);
             match kind {
                 "d" => self.restore_synced(id, &target),
                 _ if copy.exists() => assert!(fs::copy(&copy, &target).is_ok()),

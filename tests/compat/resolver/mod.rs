@@ -35,7 +35,8 @@ fn each_suggested_fix_repairs_its_hop() {
         // The transcript writes to /etc, so wait until the sandbox has its own copy.
         let first_line = BufReader::new(sandbox.stdout.take().unwrap()).lines().next();
         assert_eq!(first_line.transpose().unwrap().as_deref(), Some("ready"));
-        let (pid, namespaces) = (sandbox.id(), nsenter_flags().join(" "));
+        let pid = sandbox.id();
+        let namespaces = nsenter_flags().join(" ");
         let on = format!(
             "nsenter --target {pid} {namespaces} --pid=/proc/{pid}/ns/pid_for_children \
              env -i PATH=/run/bin:/usr/bin:/usr/sbin sh -ec"

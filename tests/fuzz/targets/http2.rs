@@ -13,7 +13,8 @@ pub(crate) fn http2(frames: &[u8]) {
 
 /// Returns the output before the first error.
 fn rewrite(input: &[u8], first_read_bytes: usize) -> Vec<u8> {
-    let ((first, second), mut output) = (input.split_at(first_read_bytes), Vec::new());
+    let (first, second) = input.split_at(first_read_bytes);
+    let mut output = Vec::new();
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let _ =
         runtime.block_on(filter_http2_frames(first.chain(second), 20_000).read_to_end(&mut output));

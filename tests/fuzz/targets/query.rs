@@ -175,7 +175,8 @@ impl UpstreamSource for Somebody {
         };
         let record = |owner: Name, data| Record::from_rdata(owner, 60, data);
         let soa = || {
-            let (server, mailbox) = (name_of("ns.example.org"), name_of("host.example.org"));
+            let server = name_of("ns.example.org");
+            let mailbox = name_of("host.example.org");
             record(name_of("example.org"), RData::SOA(SOA::new(server, mailbox, 1, 2, 3, 4, 5)))
         };
         let alias = |to| record(name(), RData::CNAME(CNAME(name_of(to))));

@@ -16,7 +16,10 @@ pub(crate) fn template(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let mut parts = text.splitn(4, '\n');
     let mut part = || parts.next().unwrap_or_default().to_owned();
-    let (name, regexp, suffix, text) = (part(), part(), part(), part());
+    let name = part();
+    let regexp = part();
+    let suffix = part();
+    let text = part();
     let query = json!({"id": ID, "name": name, "service": {
         "service": text, "near": text, "tags": [text, "!x"], "node_meta": {"k": text},
     }});

@@ -81,7 +81,8 @@ fn written(zone: &StaticZone) -> BTreeSet<String> {
             encoder.set_name_encoding(NameEncoding::Uncompressed);
             data.emit(&mut encoder).expect("zone data can be encoded");
             let mut line = format_name(&owner);
-            let (ttl, code) = (set.ttl().0, u16::from(set.record_type()));
+            let ttl = set.ttl().0;
+            let code = u16::from(set.record_type());
             let _ = write!(line, " {ttl} TYPE{code} \\# {} ", bytes.len());
             for byte in &bytes {
                 let _ = write!(line, "{byte:02x}");
@@ -126,7 +127,8 @@ fn neighbours(owner: &Name, set: &Rrset, rng: &mut fastrand::Rng) -> Vec<Name> {
     }
     let random = [b'*', b'a', b'x', b'0', b'_', 0, 255].map(|byte| vec![byte; rng.usize(1..3)]);
     let random = |rng: &mut fastrand::Rng| rng.choice(&random).cloned().unwrap_or_default();
-    let (first, second) = (random(rng), random(rng));
+    let first = random(rng);
+    let second = random(rng);
     let beside = below(&first, labels.get(1..).unwrap_or_default());
     let beside_above = below(&second, &above);
     let deep = below(&first, &below(&second, &labels));
@@ -316,7 +318,8 @@ fn is_dname(set: &Rrset) -> bool {
 fn show(found: &ZoneAnswer<'_>) -> String {
     let mut text = String::new();
     for step in &found.cname_chain {
-        let (owner, ttl) = (format_name(&step.owner), step.ttl.0);
+        let owner = format_name(&step.owner);
+        let ttl = step.ttl.0;
         // Omit the data of a CNAME synthesized from a DNAME, since its target is the next name in
         // the output.
         let _ = match &step.data {
@@ -337,7 +340,8 @@ fn show(found: &ZoneAnswer<'_>) -> String {
             let glue: String = glue
                 .map(|glue| format!("\nglue {}{}", format_name(glue.owner), show_set(glue.set)))
                 .collect();
-            let (cut, ds) = (format_name(&referral.cut), referral.ds.map(show_set));
+            let cut = format_name(&referral.cut);
+            let ds = referral.ds.map(show_set);
             format!("refer {cut}{}\n{}{glue}", show_set(referral.ns), ds.unwrap_or_default())
         }
     };

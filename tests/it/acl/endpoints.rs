@@ -109,8 +109,8 @@ fn matches_path_pattern(pattern: &str, path: &str) -> bool {
         return path.starts_with(start);
     }
     let is_wildcard = |segment: &str| segment.chars().all(|c| c.is_ascii_uppercase());
-    let (pattern, path): (Vec<_>, Vec<_>) =
-        (pattern.split('/').collect(), path.split('/').collect());
+    let pattern: Vec<_> = pattern.split('/').collect();
+    let path: Vec<_> = path.split('/').collect();
     let is_open =
         pattern.last().is_some_and(|last| is_wildcard(last)) && pattern.len() < path.len();
     (is_open || pattern.len() == path.len())

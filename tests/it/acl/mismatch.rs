@@ -179,7 +179,8 @@ fn stale_check_is_removed_with_the_token_of_its_service() {
 
 #[test]
 fn cached_reads_follow_a_reload_of_the_default_token() {
-    let (server, dir) = (start_server("deny"), tempfile::tempdir().unwrap());
+    let server = start_server("deny");
+    let dir = tempfile::tempdir().unwrap();
     let client =
         join(&server, TestAgent::dev(), "c1").args(["-config-dir"]).args([dir.path()]).start();
     for token in ["", "root", ""] {

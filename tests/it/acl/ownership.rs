@@ -69,7 +69,9 @@ fn check(owner: &Owner) {
             .into_iter()
             .partition::<BTreeSet<_>, _>(|row| (owner.owns)(&serde_json::from_str(row).unwrap()))
     };
-    let (mut rng, foreign, mut owned) = (Rng::with_seed(52), partition().1, BTreeSet::new());
+    let mut rng = Rng::with_seed(52);
+    let foreign = partition().1;
+    let mut owned = BTreeSet::new();
     let random = (0..scaled(400, 1_500)).map(|_| names.generate_request(&mut rng));
     let requests: Vec<_> = routes.into_iter().chain(random).collect();
     for batch in requests.chunks(10) {
@@ -166,10 +168,14 @@ impl Names {
     }
 
     fn generate_request(&self, rng: &mut Rng) -> EndpointRequest {
-        let (service, check) = (pick(rng, SERVICE_IDS), pick(rng, CHECK_IDS));
-        let (key, session) = (pick(rng, KEYS), pick(rng, &self.sessions));
-        let (query, status) = (pick(rng, &self.queries), pick(rng, &["pass", "warn", "fail"]));
-        let (node, is_enabled) = (self.generate_node(rng), rng.bool());
+        let service = pick(rng, SERVICE_IDS);
+        let check = pick(rng, CHECK_IDS);
+        let key = pick(rng, KEYS);
+        let session = pick(rng, &self.sessions);
+        let query = pick(rng, &self.queries);
+        let status = pick(rng, &["pass", "warn", "fail"]);
+        let node = self.generate_node(rng);
+        let is_enabled = rng.bool();
         let (method, path, body) = match rng.u8(..28) {
             0..5 => ("PUT", "catalog/register".to_owned(), self.generate_registration(rng)),
             5 => ("PUT", "catalog/deregister".into(), json!({"Node": node["Node"]})),
@@ -221,7 +227,8 @@ impl Names {
                 Value::Null,
             ),
             23..26 => {
-                let (node, name) = (field(&node, "Node"), pick(rng, SERVICE_NAMES));
+                let node = field(&node, "Node");
+                let name = pick(rng, SERVICE_NAMES);
                 let targets = [
                     format!("node={node}"),
                     format!("node={node}&service={service}"),
@@ -249,7 +256,8 @@ impl Names {
     }
 
     fn generate_registration(&self, rng: &mut Rng) -> Value {
-        let (mut body, service) = (self.generate_node(rng), generate_service(rng));
+        let mut body = self.generate_node(rng);
+        let service = generate_service(rng);
         body["SkipNodeUpdate"] = rng.bool().into();
         if rng.bool() {
             body["Check"] = generate_check(rng, &body["Node"], &service["ID"]);
@@ -261,7 +269,8 @@ impl Names {
     }
 
     fn generate_operation(&self, rng: &mut Rng) -> Value {
-        let (node, service) = (self.generate_node(rng), generate_service(rng));
+        let node = self.generate_node(rng);
+        let service = generate_service(rng);
         let verb = pick(rng, &["set", "set", "cas", "delete"]);
         match rng.u8(..6) {
             0 => json!({"Node": {"Verb": verb, "Node": node}}),
@@ -298,7 +307,8 @@ fn generate_service(rng: &mut Rng) -> Value {
 
 fn generate_check(rng: &mut Rng, node: &Value, service: &Value) -> Value {
     let service = if rng.u8(..4) == 0 { &json!("") } else { service };
-    let (id, status) = (pick(rng, CHECK_IDS), pick(rng, &["passing", "critical"]));
+    let id = pick(rng, CHECK_IDS);
+    let status = pick(rng, &["passing", "critical"]);
     json!({"Node": node, "CheckID": id, "Name": "c", "ServiceID": service, "Status": status})
 }
 

@@ -43,7 +43,8 @@ impl GrpcHealthServer {
         runtime.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, serving_status) = (acceptor.clone(), Arc::clone(&serving_status));
+                let acceptor = acceptor.clone();
+                let serving_status = Arc::clone(&serving_status);
                 connections.spawn(async move {
                     match acceptor {
                         None => serve_grpc_health(stream, &serving_status).await,
@@ -169,7 +170,8 @@ fn systemd_unit_state_sets_status() {
 /// Serves a fake Docker API on `socket`. Every exec reports the exit code stored in the file
 /// `code`.
 fn start_fake_docker(socket: &Path, code: &Path) {
-    let (listener, code) = (UnixListener::bind(socket).unwrap(), code.to_owned());
+    let listener = UnixListener::bind(socket).unwrap();
+    let code = code.to_owned();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map_while(Result::ok) {
             let mut request = Vec::new();
@@ -201,7 +203,8 @@ fn start_fake_docker(socket: &Path, code: &Path) {
 #[test]
 fn docker_exit_code_sets_status() {
     let dir = tempfile::tempdir().unwrap();
-    let (socket, code) = (dir.path().join("docker.sock"), dir.path().join("code"));
+    let socket = dir.path().join("docker.sock");
+    let code = dir.path().join("code");
     fs::write(&code, "0").unwrap();
     start_fake_docker(&socket, &code);
     let host = format!("DOCKER_HOST=unix://{}", socket.display());

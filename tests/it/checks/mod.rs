@@ -27,7 +27,8 @@ use crate::harness::{TestAgent, http_exchange, wait_until};
 /// Repeats a blocking query on `path` until the response satisfies `predicate`, and returns that
 /// response.
 fn wait_for_json(agent: &TestAgent, path: &str, predicate: impl Fn(&Value) -> bool) -> Value {
-    let (mut index, mut answer) = (0u64, Value::Null);
+    let mut index = 0u64;
+    let mut answer = Value::Null;
     let separator = if path.contains('?') { '&' } else { '?' };
     wait_until(&format!("{path} returns the expected result"), || {
         let target = format!("{path}{separator}index={index}&wait=60s");
@@ -93,7 +94,8 @@ const DNS_WARNING: &str = "NXDOMAIN; ede 0 Other: 0 of 1 instances passing, 1 wa
 #[test]
 fn http_check_status_determines_dns_answer() {
     let target = HttpTarget::plain();
-    let (agent, strict) = (TestAgent::dev().start(), only_passing_agent());
+    let agent = TestAgent::dev().start();
+    let strict = only_passing_agent();
     let check = json!({
         "HTTP": format!("http://{}/health?x=1", target.address), "Method": "POST",
         "Header": { "X-Probe": ["one", "two"], "Host": ["probe.example"] }, "Body": "are you there",
@@ -150,7 +152,8 @@ fn tcp_and_udp_checks_track_socket_state() {
     let agent = TestAgent::dev().start();
     let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let (tcp_address, udp_address) = (tcp.local_addr().unwrap(), udp.local_addr().unwrap());
+    let tcp_address = tcp.local_addr().unwrap();
+    let udp_address = udp.local_addr().unwrap();
     let check = json!({ "TCP": tcp_address.to_string(), "Interval": "1s" });
     register_service(&agent, &json!({ "Name": "tcp", "Port": 1, "Check": check }));
     let check = json!({ "UDP": udp_address.to_string(), "Interval": "1s", "Timeout": "200ms" });

@@ -98,7 +98,8 @@ fn reload_writes_only_changes() {
         let path = format!("/v1/health/service/{name}");
         serde_json::from_str(&agent.http_ok("GET", &path, "")).unwrap()
     };
-    let (unchanged, http) = (health("same"), health("http"));
+    let unchanged = health("same");
+    let http = health("http");
     write(json!([same, after, { "name": "new", "port": 1 }]));
     agent.http_ok("PUT", "/v1/agent/reload", "");
     assert_eq!((health("same"), health("http")), (unchanged, http));

@@ -21,7 +21,8 @@ use crate::harness::TestAgent;
 fn the_server_name_is_sent_and_verified() {
     let dir = tempfile::tempdir().unwrap();
     let ca = TestCa::new("system");
-    let (tls, plain) = (ca.serve(None), HttpTarget::plain());
+    let tls = ca.serve(None);
+    let plain = HttpTarget::plain();
     // This listener accepts connections but never responds.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let agent =

@@ -37,7 +37,8 @@ pub(super) fn query_client_agent(
     rng: &fastrand::Rng,
     fetch: impl Fn(UpstreamQuery),
 ) -> (String, bool) {
-    let (excerpts, client) = (ExcerptStore::default(), incoming.source.ip());
+    let excerpts = ExcerptStore::default();
+    let client = incoming.source.ip();
     let mut agent = FakeClientAgent {
         server,
         client,
@@ -52,7 +53,8 @@ pub(super) fn query_client_agent(
         let view = agent.borrow().excerpts.view();
         let upstream = ClientAgentUpstream(&agent);
         let context = QueryContext { view: &view, upstream: &upstream, ..*server };
-        let (mut worker, mut bytes) = (DnsWorker::without_cache(rng.clone()), Vec::new());
+        let mut worker = DnsWorker::without_cache(rng.clone());
+        let mut bytes = Vec::new();
         let lookups = match respond(&context, incoming, &mut worker, &mut bytes) {
             QueryDisposition::ForPrimary => panic!("this agent has no keys"),
             QueryDisposition::Ignore => return ("ignored\n".to_owned(), false),

@@ -189,7 +189,8 @@ impl ConformanceStep {
 /// Parses a record of the form `OWNER TTL IN TYPE DATA…`. All names must be fully qualified.
 fn parse_record(line: &str) -> Result<Record, String> {
     let mut words = line.split(' ');
-    let (owner, ttl) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let owner = words.next().unwrap_or_default();
+    let ttl = words.next().unwrap_or_default();
     let name = parse_zone_name(owner).ok_or(format!("invalid name `{owner}`"))?;
     let ttl: u32 = parse_number("TTL", ttl)?;
     // Wrap the record in a minimal valid zone, so that the zone file parser accepts it.
@@ -305,7 +306,8 @@ fn parse_named_ports(text: &str) -> Result<NamedPorts, String> {
     let mut ports = Vec::new();
     for entry in text.split(',') {
         let (name, port) = entry.split_once(':').ok_or("expected `NAME:PORT`")?;
-        let (name, port) = (name.to_owned(), parse_number("ports", port)?);
+        let name = name.to_owned();
+        let port = parse_number("ports", port)?;
         ports.push(NamedPort { name, port, is_default: ports.is_empty() });
     }
     NamedPorts::new(ports, 0).map_err(|error| error.to_string())
@@ -317,7 +319,8 @@ fn parse_recursor(name: &str, qtype: &str, words: &[&str]) -> Result<Conformance
     let candidates =
         hickory_proto::op::Message::from_vec(&candidates).map_err(|error| error.to_string())?;
     let question = candidates.queries.first().ok_or("no question")?;
-    let (name, qtype) = (question.name().clone(), question.query_type());
+    let name = question.name().clone();
+    let qtype = question.query_type();
     let sections = [const { Vec::new() }; 3];
     let rcode = Some(ResponseCode::NoError);
     let mut script = ScriptedAnswer { name, qtype, dnssec_ok: false, rcode, sections };
@@ -398,7 +401,8 @@ fn parse_prepared_query(
     rest: &[&str],
 ) -> Result<ConformanceStep, String> {
     let name = if name == "-" { "" } else { name };
-    let (name, service) = (name.to_owned(), service.to_owned());
+    let name = name.to_owned();
+    let service = service.to_owned();
     let mut query = PreparedQueryLine { name, service, ..PreparedQueryLine::default() };
     for word in rest {
         let (key, value) = word.split_once('=').unwrap_or((word, ""));

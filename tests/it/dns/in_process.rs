@@ -247,7 +247,8 @@ impl InProcessServer {
         // others.
         let rng = fastrand::Rng::with_seed(1);
         let mut uncached_worker = DnsWorker::without_cache(rng.clone());
-        let (mut bytes, mut cached_bytes) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut cached_bytes = Vec::new();
         let disposition = upstream.respond(&context, &incoming, &mut uncached_worker, &mut bytes);
         let server_queries = upstream.fetched.take();
         for _ in 0..2 {
@@ -437,8 +438,8 @@ fn summarize_answer(text: &str) -> String {
 fn format_upstream_queries(queries: &[UpstreamQuery]) -> String {
     queries.iter().fold(String::new(), |mut text, query| {
         let flag = |is_set, word| if is_set { word } else { "" };
-        let (do_flag, checks) =
-            (flag(query.dnssec_ok, " do"), flag(query.checking_disabled, " cd"));
+        let do_flag = flag(query.dnssec_ok, " do");
+        let checks = flag(query.checking_disabled, " cd");
         let kind = type_mnemonic(query.qtype.into());
         let _ = writeln!(text, "ask {} {kind}{do_flag}{checks}", query.name);
         text

@@ -130,7 +130,8 @@ fn apply_setting(config: &mut Value, key: &str, value: &str) {
 /// Returns the method, path and body of the HTTP request for `step`, or `None` if the step
 /// registers nothing.
 fn registration_request(step: &ConformanceStep) -> Option<(&'static str, &'static str, Value)> {
-    let (put, path) = ("PUT", "/v1/catalog/register");
+    let put = "PUT";
+    let path = "/v1/catalog/register";
     match step {
         ConformanceStep::Config { .. }
         | ConformanceStep::Zone { .. }
@@ -254,7 +255,8 @@ pub(crate) fn query_udp(address: SocketAddr, query: &[u8]) -> Option<Vec<u8>> {
     socket.send(&probe).unwrap();
     socket.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     let mut buffer = vec![0; 65_535];
-    let (mut answer, mut is_probed) = (None, false);
+    let mut answer = None;
+    let mut is_probed = false;
     while !is_probed {
         let length = socket.recv(&mut buffer).expect("the probe is answered");
         is_probed = buffer[..2] == probe[..2];

@@ -57,7 +57,8 @@ impl FakeRecursor {
             }
             handler(received)
         });
-        let (stop_flag, tcp_handler) = (Arc::clone(&is_stopped), Arc::clone(&handler));
+        let stop_flag = Arc::clone(&is_stopped);
+        let tcp_handler = Arc::clone(&handler);
         let udp = std::thread::spawn(move || serve_udp(&socket, &stop_flag, &*handler));
         let stop_flag = Arc::clone(&is_stopped);
         let tcp = std::thread::spawn(move || serve_tcp(&listener, &stop_flag, &*tcp_handler));

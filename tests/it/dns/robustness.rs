@@ -174,7 +174,8 @@ fn large_tcp_answer_is_not_truncated() {
 pub(super) fn start_with_instances(count: usize) -> (TestAgent, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let service = |n: usize| {
-        let (id, address) = (format!("big{n}"), format!("10.0.{}.{}", n / 200, n % 200));
+        let id = format!("big{n}");
+        let address = format!("10.0.{}.{}", n / 200, n % 200);
         json!({ "id": id, "name": "big", "port": 80, "address": address })
     };
     let services: Vec<Value> = (0..count).map(service).collect();

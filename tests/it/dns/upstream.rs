@@ -193,18 +193,17 @@ fn forwarding_loop_is_detected() {
 
 #[test]
 fn address_sets_rotate_in_the_cache_and_behind_a_cname() {
-    let recursor = FakeRecursor::start(|received| {
-        let (mut reply, name) =
-            (empty_reply(&received.query, ResponseCode::NoError), received.query.queries[0].name());
-        // This recursor is case-sensitive.
-        let hosts = (1..=3).filter(|_| name.to_ascii() == "a-long-name.example.org.");
-        reply.answers.extend(
-            hosts.map(|host| {
+    let recursor =
+        FakeRecursor::start(|received| {
+            let mut reply = empty_reply(&received.query, ResponseCode::NoError);
+            let name = received.query.queries[0].name();
+            // This recursor is case-sensitive.
+            let hosts = (1..=3).filter(|_| name.to_ascii() == "a-long-name.example.org.");
+            reply.answers.extend(hosts.map(|host| {
                 Record::from_rdata(name.clone(), 600, RData::A(A::new(10, 0, 0, host)))
-            }),
-        );
-        Some(reply)
-    });
+            }));
+            Some(reply)
+        });
     let dir = tempfile::tempdir().unwrap();
     write_zone(
         dir.path(),

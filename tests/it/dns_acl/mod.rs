@@ -172,7 +172,8 @@ async fn remote_datacenter_applies_querying_agents_token() {
     register_service(&second, "web", "");
     let failover = json!({"Name": "q", "Service": {"Service": "db", "Failover": {"NearestN": 1}}});
     call_api(&first, "POST", "/v1/query", &failover);
-    let (global, local) = (create_token(&first, "db", false), create_token(&first, "db", true));
+    let global = create_token(&first, "db", false);
+    let local = create_token(&first, "db", true);
     for (dc1_token, dc2_token, sees_db) in [
         ("", ROOT_TOKEN, false),
         (&*global, "", true),
@@ -216,7 +217,8 @@ async fn restarted_client_serves_prefetched_visible_services() {
             &token,
         ])
     };
-    let (first, second) = (client().start(), client());
+    let first = client().start();
+    let second = client();
     let stored = || {
         let files = ["held", "held.log"]
             .map(|name| fs_err::read(dir.path().join(name)).unwrap_or_default());

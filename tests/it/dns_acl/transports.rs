@@ -31,8 +31,8 @@ impl TestTransport {
         let to = self.address(agent);
         match self {
             Self::Udp => {
-                let (socket, mut reply) =
-                    (UdpSocket::bind((from, 0)).await.unwrap(), vec![0; 4_096]);
+                let socket = UdpSocket::bind((from, 0)).await.unwrap();
+                let mut reply = vec![0; 4_096];
                 socket.send_to(message, to).await.unwrap();
                 let length = socket.recv(&mut reply).await.unwrap();
                 reply.truncate(length);

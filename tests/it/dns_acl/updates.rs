@@ -19,7 +19,8 @@ async fn repeated_id_0_update_applies_only_when_encrypted() {
             let name = format!("{role}-{transport:?}.dyn.test.");
             let mut deletion = a_record(&name);
             (deletion.dns_class, deletion.ttl) = (DNSClass::NONE, 0);
-            let (add, delete) = (signed_update([a_record(&name)]), signed_update([deletion]));
+            let add = signed_update([a_record(&name)]);
+            let delete = signed_update([deletion]);
             for update in [&add, &delete, &add] {
                 let reply =
                     text::format_message(&transport.exchange(agent, LOCALHOST, update).await);

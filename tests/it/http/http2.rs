@@ -41,7 +41,8 @@ async fn exchange(address: SocketAddr, request: &str) -> Result<ParsedResponse, 
     if !body.is_empty() {
         upload.send_data(body.to_owned().into(), true)?;
     }
-    let ((head, mut chunks), mut body) = (response.await?.into_parts(), Vec::new());
+    let (head, mut chunks) = response.await?.into_parts();
+    let mut body = Vec::new();
     while let Some(chunk) = chunks.data().await.transpose()? {
         chunks.flow_control().release_capacity(chunk.len())?;
         body.extend(chunk);

@@ -85,7 +85,8 @@ fn run_steps(
         captures: BTreeMap::new(),
         background: Vec::new(),
     };
-    let (mut steps, mut errors) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut errors = Vec::new();
     let mut line = 1;
     for step in text.split("\n====\n") {
         match session.run_step(step) {
@@ -132,7 +133,8 @@ impl StepRunner {
         }
         if let Some(request) = rest.strip_prefix("& ") {
             let bytes = self.encode_request(request, "");
-            let (address, https) = (self.address, self.https);
+            let address = self.address;
+            let https = self.https;
             let send = move || match https {
                 Some(https) => http2::send_and_read(https, &bytes),
                 None => send_and_read(address, &bytes, is_complete_response),
@@ -228,7 +230,8 @@ impl StepRunner {
 
     /// Returns whether the body matches, and if so records its captures.
     fn compare_body(&mut self, expected: &str, actual: &[&str]) -> bool {
-        let (mut lines, mut captures) = (Vec::new(), Vec::new());
+        let mut lines = Vec::new();
+        let mut captures = Vec::new();
         for line in expected.lines() {
             let Some((before, name, after)) = split_capture(line) else {
                 lines.push(line.to_owned());
@@ -372,7 +375,8 @@ fn send_and_read(
     // Ignore errors: the server may reject the body and close early, and its response must still be
     // read.
     let _ = stream.write_all(request);
-    let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
+    let mut bytes = Vec::new();
+    let mut buffer = [0; 4096];
     while !is_complete(&bytes) {
         match stream.read(&mut buffer) {
             Ok(count @ 1..) => bytes.extend_from_slice(&buffer[..count]),

@@ -16,7 +16,8 @@ pub(super) fn matches_with_new_fields(expected: &[&str], actual: &[&str]) -> boo
     let is_known =
         |line: &&str| key(line).is_some() && expected.iter().any(|it| key(it) == key(line));
     let is_explanation = expected.iter().any(|line| line.trim() == r#""question": {"#);
-    let (mut retained, mut rest) = (Vec::new(), actual);
+    let mut retained = Vec::new();
+    let mut rest = actual;
     while let Some(line) = rest.first() {
         let members = rest[1..].iter().take_while(|it| indent(line) < indent(it)).count();
         let value = &rest[..if members == 0 { 1 } else { rest.len().min(members + 2) }];

@@ -44,7 +44,8 @@ fn serve(
     let head: Vec<String> =
         (&mut stream).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
     let mut words = head.first().ok_or(io::ErrorKind::UnexpectedEof)?.split(' ');
-    let (method, target) = (words.next().unwrap(), words.next().unwrap());
+    let method = words.next().unwrap();
+    let target = words.next().unwrap();
     let length = head.iter().find_map(|it| it.strip_prefix("content-length: ")?.parse().ok());
     let mut body = vec![0; length.unwrap_or(0)];
     stream.read_exact(&mut body)?;

@@ -263,8 +263,8 @@ fn internal_address_is_in_a_usable_network() {
 #[test]
 fn shared_network_is_lost_when_its_owner_restarts() {
     for (started_at, address) in [("t0", Some("172.17.0.2")), ("t2", None)] {
-        let (mut web, mut owner) =
-            (details(&in_networks("80/tcp", &[])), details(&container("80/tcp")));
+        let mut web = details(&in_networks("80/tcp", &[]));
+        let mut owner = details(&container("80/tcp"));
         owner.state.started_at = started_at.to_owned();
         inherit_network(&mut web, Some(owner));
         assert_eq!(internal_address(&web).as_deref(), address);
@@ -410,8 +410,8 @@ fn failed_inspection_removes_nothing() {
 
 #[test]
 fn inspection_of_an_exited_container_is_not_retried_forever() {
-    let (mut inventory, context) =
-        (ContainerInventory::default(), context(ContainerAddress::Published));
+    let mut inventory = ContainerInventory::default();
+    let context = context(ContainerAddress::Published);
     let retries = [(); 3].map(|()| {
         inventory.compare_with_list(vec![summary("a", "exited")], ListScope::All);
         inventory.record_inspection("a", Err("damaged".into()), &context, Now(0))
@@ -484,7 +484,8 @@ async fn files_and_the_api_win_over_containers() {
     let files = FileDefinitions { services: vec![service("w", vec![])], ..Default::default() };
     let web = container(WEB);
     let (harness, _update) = start_agent(&[&web], HarnessOptions { files, ..Default::default() });
-    let (agent, id) = (&harness.agent, service_id("w"));
+    let agent = &harness.agent;
+    let id = service_id("w");
     let origin = || agent.local().services.get(&id).map(|service| service.origin);
     let skipped = "skipping container `c1`: a configuration file has the service ID `w`";
     assert_eq!(causes(&harness), [skipped]);
@@ -509,7 +510,8 @@ async fn files_and_the_api_win_over_containers() {
 
 #[tokio::test(start_paused = true)]
 async fn running_container_keeps_its_id_until_it_exits() {
-    let (old, mut new) = (container(WEB), container(&format!("{WEB} 80/tcp>:9090")));
+    let old = container(WEB);
+    let mut new = container(&format!("{WEB} 80/tcp>:9090"));
     new["Id"] = "fedcba".into();
     let (harness, update) = start_agent(&[&old], HarnessOptions::default());
     let port = || harness.agent.local().services[&service_id("w")].definition.port;

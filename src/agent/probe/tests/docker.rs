@@ -115,7 +115,8 @@ impl FakeDocker {
         let requests = RecordedRequests::default();
         let listener = UnixListener::bind(socket_path(dir.path())).unwrap();
         let responses = Arc::new(Mutex::new(responses));
-        let (request_log, shared_responses) = (Arc::clone(&requests), Arc::clone(&responses));
+        let request_log = Arc::clone(&requests);
+        let shared_responses = Arc::clone(&responses);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
                 let responses = shared_responses.lock().unwrap().clone();

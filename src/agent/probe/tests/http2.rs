@@ -33,7 +33,8 @@ async fn spawn_http2_server(acceptor: Option<TlsAcceptor>) -> FakeHttp2Server {
     let (sender, events) = mpsc::unbounded_channel();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            let (acceptor, sender) = (acceptor.clone(), sender.clone());
+            let acceptor = acceptor.clone();
+            let sender = sender.clone();
             tokio::spawn(async move {
                 match acceptor {
                     None => serve_connection(stream, sender).await,
@@ -155,7 +156,8 @@ async fn spawn_raw_server(bytes: &'static [u8]) -> SocketAddr {
 
 fn grpc_probe(address: SocketAddr, service: &str, tls: Option<ProbeTls>) -> Probe {
     let timeout = if service == "hang" { SHORT_TIMEOUT } else { LONG_TIMEOUT };
-    let (address, service) = (address.to_string(), service.to_owned());
+    let address = address.to_string();
+    let service = service.to_owned();
     Probe::Grpc { address, service, tls, timing: timing(timeout) }
 }
 

@@ -194,7 +194,9 @@ async fn http_check_sends_configured_request_and_closes() {
         ),
     ];
     for ((method, body, header), expected) in cases {
-        let (url, method, body) = (url.clone(), method.to_owned(), body.to_owned());
+        let url = url.clone();
+        let method = method.to_owned();
+        let body = body.to_owned();
         let probe = Probe::Http {
             url,
             method,
@@ -346,7 +348,9 @@ async fn invalid_http_url_is_critical() {
         else {
             return;
         };
-        let (url, method, timing) = (url.to_owned(), method.to_owned(), timing(LONG_TIMEOUT));
+        let url = url.to_owned();
+        let method = method.to_owned();
+        let timing = timing(LONG_TIMEOUT);
         let probe = Probe::Http {
             url,
             method,

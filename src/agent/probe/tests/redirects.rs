@@ -29,10 +29,8 @@ async fn spawn_redirect_server() -> SocketAddr {
 
 #[tokio::test]
 async fn redirects_rewrite_method_and_confine_credentials() {
-    let (first, second) = (
-        spawn_redirect_server().await.port().to_string(),
-        spawn_redirect_server().await.port().to_string(),
-    );
+    let first = spawn_redirect_server().await.port().to_string();
+    let second = spawn_redirect_server().await.port().to_string();
     let header = BTreeMap::from(
         [("Host", "web"), ("COOKIE", "c")].map(|(name, value)| (name.into(), vec![value.into()])),
     );
@@ -96,7 +94,8 @@ async fn redirects_rewrite_method_and_confine_credentials() {
 
 #[tokio::test]
 async fn container_check_follows_redirects_only_to_its_own_port() {
-    let (own, other) = (spawn_redirect_server().await, spawn_redirect_server().await);
+    let own = spawn_redirect_server().await;
+    let other = spawn_redirect_server().await;
     for (target, expected) in [(own, "200 OK"), (other, "302 Found")] {
         let probe = Probe::Http {
             url: format!("http://{own}/302/http://{target}/end"),

@@ -80,7 +80,8 @@ fn http_probe_at(host: &str, port: u16, timeout: std::time::Duration) -> Probe {
 }
 
 fn probes_by_hostname(host: &str, port: u16) -> [Probe; 5] {
-    let (address, timing) = (format!("{host}:{port}"), timing(SHORT_TIMEOUT));
+    let address = format!("{host}:{port}");
+    let timing = timing(SHORT_TIMEOUT);
     [
         tcp_probe(address.clone(), SHORT_TIMEOUT),
         Probe::Udp { address: address.clone(), timing },

@@ -15,7 +15,8 @@ fn check(outcome: SyncOutcome, nodes: usize, min_s: u64, max_s: u64) {
             timer.next_deadline().0
         })
         .collect();
-    let (min, max) = (waits.iter().min().unwrap(), waits.iter().max().unwrap());
+    let min = waits.iter().min().unwrap();
+    let max = waits.iter().max().unwrap();
     assert!(min_s * 1000 <= *min && *min <= min_s * 1000 + 2_000, "{outcome:?} {min}");
     assert!(*max <= max_s * 1000 && max_s * 950 <= *max, "{outcome:?} {max}");
 }

@@ -282,8 +282,8 @@ async fn brief_wait_after_maintenance_skips_the_check_that_caused_a_hold() {
     machine.harness.wait_until("it is held", |_| machine.is_primary_held()).await;
     advance_time(seconds(1)).await;
     machine.set_maintenance(&json!("web"), true).await;
-    let (agent, started) =
-        (machine.harness.agent.clone().with_rerun_wait(RerunWait::Brief), Instant::now());
+    let agent = machine.harness.agent.clone().with_rerun_wait(RerunWait::Brief);
+    let started = Instant::now();
     agent.set_service_maintenance(&service_id("web"), None).await.unwrap();
     assert_eq!(started.elapsed().as_secs(), 0);
 }
@@ -708,10 +708,12 @@ async fn results_for_a_new_port_reach_the_catalog_together_with_it() {
 async fn alias_whose_target_expired_during_maintenance_has_time_to_start() {
     for is_updated in [true, false] {
         let machine = Machine::start(primary(web(1))).await;
-        let (agent, ttl) = (&machine.harness.agent, ttl_check("d", 60));
+        let agent = &machine.harness.agent;
+        let ttl = ttl_check("d", 60);
         agent.register_service(service("db", vec![ttl.clone()]), false).await.unwrap();
         agent.update_ttl(&ttl.id, Passing, String::new()).await.unwrap();
-        let (service_id, alias) = (Some(service_id("web")), alias_check("a", None, Some("db")));
+        let service_id = Some(service_id("web"));
+        let alias = alias_check("a", None, Some("db"));
         agent.register_check(CheckDefinition { service_id, ..alias }).await.unwrap();
         for (is_enabled, duration_s) in [(true, 100), (false, 20)] {
             machine.set_maintenance(&json!("db"), is_enabled).await;

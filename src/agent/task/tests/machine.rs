@@ -106,7 +106,8 @@ impl Machine {
 
     /// Takes a target in the cluster, or `node` or a service ID for the agent's maintenance.
     pub(super) async fn set_maintenance(&self, target: &Value, is_enabled: bool) {
-        let (agent, reason) = (&self.harness.agent, is_enabled.then(String::new));
+        let agent = &self.harness.agent;
+        let reason = is_enabled.then(String::new);
         match target.as_str() {
             Some("node") => agent.set_node_maintenance(reason).await.unwrap(),
             Some(id) => agent.set_service_maintenance(&service_id(id), reason).await.unwrap(),

@@ -222,7 +222,8 @@ async fn cache_from_before_an_outage_does_not_override_persisted_status() {
     let dir = tempfile::tempdir().unwrap();
     let setup = || HarnessOptions { data_dir: Some(dir.path()), ..HarnessOptions::default() };
     let harness = AgentHarness::start(setup());
-    let (agent, id) = (&harness.agent, check_id("c"));
+    let agent = &harness.agent;
+    let id = check_id("c");
     agent.register_check(ttl_check("c", 999)).await.unwrap();
     agent.update_ttl(&id, HealthStatus::Passing, String::new()).await.unwrap();
     let cache = Some(harness.cluster.catalog());

@@ -81,7 +81,8 @@ async fn denied_write_is_not_retried_on_changes_and_does_not_delay_repairs() {
     harness.wait_until("retried", |it| proposals < count_proposals(it)).await;
     let proposals = count_proposals(&harness);
     for number in 0..20 {
-        let (id, output) = (check_id("serfHealth"), number.to_string());
+        let id = check_id("serfHealth");
+        let output = number.to_string();
         harness.cluster.apply(register_check(CheckRegistration { id, output, ..foreign_check() }));
         advance_time(Duration::from_millis(500)).await;
     }

@@ -35,7 +35,8 @@ async fn fields_reach_the_catalog_after_the_last_server_is_upgraded() {
     // Changes of the output cause incremental syncs, but no writes of their own.
     let change_output_for_two_minutes = async || {
         for number in 0..120 {
-            let (id, output) = (check_id("c"), number.to_string());
+            let id = check_id("c");
+            let output = number.to_string();
             harness.agent.update_ttl(&id, HealthStatus::Passing, output).await.unwrap();
             advance_time(seconds(1)).await;
         }
@@ -98,7 +99,8 @@ async fn check_history_reaches_the_catalog_after_the_last_server_is_upgraded() {
     let before = harness.cluster.applied_count();
     // Changes of the output cause incremental syncs, which must not resend the history.
     for number in 0..120 {
-        let (id, output) = (check_id("c"), number.to_string());
+        let id = check_id("c");
+        let output = number.to_string();
         harness.agent.update_ttl(&id, HealthStatus::Critical, output).await.unwrap();
         advance_time(seconds(1)).await;
     }
@@ -133,7 +135,8 @@ async fn check_settings_are_resent_rarely_until_the_last_server_is_upgraded() {
 async fn service_with_a_socket_path_is_registered_with_an_old_server() {
     let harness = AgentHarness::start(HarnessOptions::default());
     *harness.cluster.level.lock().unwrap() = CommandLevel::SELECTION;
-    let (socket_path, priority) = ("/run/db".to_owned(), Priority(2));
+    let socket_path = "/run/db".to_owned();
+    let priority = Priority(2);
     let definition = ServiceDefinition { priority, socket_path, ..service("db", Vec::new()) };
     harness.agent.register_service(definition, false).await.unwrap();
     let stored = stored_service(&harness);
@@ -224,7 +227,8 @@ async fn fields_above_the_published_level_are_omitted_until_it_rises() {
     let options = HarnessOptions { locality: locality.clone(), ..HarnessOptions::default() };
     let harness = AgentHarness::start(options);
     publish_level(&harness, CommandLevel::RECORD_CASE);
-    let (socket_path, priority) = ("/run/db".to_owned(), Priority(2));
+    let socket_path = "/run/db".to_owned();
+    let priority = Priority(2);
     let checks = vec![ttl_check("c", 99_999), interval_check("i", 10)];
     let standby = ServiceDefinition { priority, socket_path, ..service("db", checks) };
     harness.agent.register_service(standby, false).await.unwrap();
@@ -238,7 +242,8 @@ async fn fields_above_the_published_level_are_omitted_until_it_rises() {
     ] {
         publish_level(&harness, level);
         advance_time(seconds(2)).await;
-        let (view, stored) = (harness.reader.load_full(), stored_service(&harness));
+        let view = harness.reader.load_full();
+        let stored = stored_service(&harness);
         let entry = view.node("n1").unwrap();
         let selection = [
             stored.priority == priority,

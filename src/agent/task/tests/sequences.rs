@@ -179,7 +179,8 @@ impl Site {
     }
 
     async fn apply(&mut self, event: Event) {
-        let (agent, now) = (self.machine.harness.agent.clone(), self.machine.harness.cluster.now());
+        let agent = self.machine.harness.agent.clone();
+        let now = self.machine.harness.cluster.now();
         for check in &mut self.periodic_checks {
             if matches!((event, &*check.id), (Move, "c") | (Crash | LeaveAndReturn | Reboot, _)) {
                 check.grace_end.get_or_insert(now.after(FIRST_RUN_MAX));

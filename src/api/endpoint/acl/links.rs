@@ -104,7 +104,8 @@ fn resolve_links(
     exists: impl Fn(&UuidText) -> bool,
     find: impl Fn(&str) -> Option<UuidText>,
 ) -> Result<Vec<UuidText>, ApiError> {
-    let (mut ids, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut ids = Vec::new();
+    let mut seen = BTreeSet::new();
     for AclLinkInput { id, name } in links {
         let found = if id.is_empty() {
             let unknown = || ApiError::Refused(format!("No such ACL {kind} with name {name:?}"));

@@ -245,7 +245,8 @@ async fn check_permissions_batch(
     let mut decisions = Vec::new();
     for item in expect_array(&value, "[]structs.ACLAuthorizationRequest")? {
         let object = JsonObject::from_value(item, "structs.ACLAuthorizationRequest")?;
-        let (resource, segment) = (object.get_str("Resource")?, object.get_str("Segment")?);
+        let resource = object.get_str("Resource")?;
+        let segment = object.get_str("Segment")?;
         let access = object.get_str("Access")?;
         let allow = is_resource_access_allowed(&call.acl, resource, segment, access)?;
         decisions.push(AuthorizationJson { resource, segment, access, allow });
@@ -264,7 +265,8 @@ struct AccessDecisionJson {
 async fn explain_acl_decision(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let param = |name: &str| call.params.non_empty_value(name).unwrap_or_default();
-    let (resource, segment) = (param("resource"), param("segment"));
+    let resource = param("resource");
+    let segment = param("segment");
     let allow = is_resource_access_allowed(&call.acl, resource, segment, param("access"))?;
     let secret = api.services.tokens.token_secret_for_principal(&call.principal);
     let view = api.services.reader.load();

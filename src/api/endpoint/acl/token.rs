@@ -76,8 +76,8 @@ pub(super) async fn bootstrap_acl(
 pub(super) async fn list_tokens(api: Api, call: SharedCall) -> Result<Response, ApiError> {
     respond_with_acl_list(&api, &call, |view| {
         let has = |ids: &[UuidText], wanted: &str| ids.iter().any(|id| id.eq_str(wanted));
-        let (policy, role) =
-            (call.params.non_empty_value("policy"), call.params.non_empty_value("role"));
+        let policy = call.params.non_empty_value("policy");
+        let role = call.params.non_empty_value("role");
         let service = call.params.non_empty_value("servicename");
         let method = call.params.non_empty_value("authmethod").filter(|method| !method.is_empty());
         let mut tokens = view.acl_tokens();
@@ -367,7 +367,8 @@ fn parse_requested_expiry(now: Now, input: &TokenInput) -> Result<Option<Now>, A
         return Ok(None);
     }
     if ttl < TOKEN_TTL_MIN {
-        let (min, ttl) = (GoDuration(TOKEN_TTL_MIN), GoDuration(ttl));
+        let min = GoDuration(TOKEN_TTL_MIN);
+        let ttl = GoDuration(ttl);
         let text = format!("ExpirationTime cannot be less than {min} in the future (was {ttl})");
         return Err(ApiError::Refused(text));
     }

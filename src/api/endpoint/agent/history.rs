@@ -19,7 +19,8 @@ pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, Api
     call.require_local_datacenter(&api.options)?;
     let since = call.params.parse_since()?;
     let backend = &api.services.backend;
-    let ((history, unreachable), now) = (backend.collect_change_history().await, backend.now());
+    let (history, unreachable) = backend.collect_change_history().await;
+    let now = backend.now();
     let period = since.to_period(now);
     let mut entries = Vec::from(history.entries);
     entries.retain(|entry| {

@@ -41,7 +41,8 @@ pub(crate) async fn get_local_service(api: Api, call: ApiCall) -> Result<Respons
     let block = call.parse_hash_blocking_options(&api.options)?;
     let unknown = || ApiError::NotFound(format!("unknown service ID: {text}"));
     let id = ServiceId::new(&text).map_err(|_| unknown())?;
-    let (agent, options) = (&api.services.agent, &api.options);
+    let agent = &api.services.agent;
+    let options = &api.options;
     let service_name =
         agent.local().services.get(&id).map(|service| service.definition.name.clone());
     deny_unless(service_name.is_none_or(|name| call.acl.can_read_service(&name)))?;

@@ -16,8 +16,8 @@ use crate::{Api, response};
 pub(super) async fn list_tasks(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_read_agent(&api.options.node).or_deny("agent:read", api.options.node.as_str())?;
     let supervised = supervise::supervised_tasks().into_iter().map(|task| {
-        let (seconds, panics) =
-            (task.started_at.elapsed().as_secs(), task.panics.load(Ordering::Relaxed));
+        let seconds = task.started_at.elapsed().as_secs();
+        let panics = task.panics.load(Ordering::Relaxed);
         json!({ "Name": task.name, "Seconds": seconds, "Panics": panics })
     });
     let threads = thread_stats().into_iter().map(|thread| {

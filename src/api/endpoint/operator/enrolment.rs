@@ -237,7 +237,8 @@ async fn rotate_ca(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 }
 
 fn respond_with_ca(api: &Api, call: &ApiCall, ca: &Authority) -> Result<Response, ApiError> {
-    let (ttl, now) = (api.options.certificate_ttl, api.services.backend.now());
+    let ttl = api.options.certificate_ttl;
+    let now = api.services.backend.now();
     json(call.pretty, &AuthorityJson::new(ca, hash_ca(ca)?, ttl, now))
 }
 

@@ -189,7 +189,8 @@ fn count_members_per_key(
     is_wan: bool,
     responses: &[MemberKeyringReport],
 ) -> KeyringJson {
-    let (mut keys, mut primary_keys) = (BTreeMap::new(), BTreeMap::new());
+    let mut keys = BTreeMap::new();
+    let mut primary_keys = BTreeMap::new();
     for MemberKeyringReport { report, .. } in responses {
         for key in &report.keys {
             *keys.entry(key.to_string()).or_insert(0) += 1;
@@ -248,7 +249,8 @@ impl KeyringErrors {
         });
         let failures: Vec<String> = failures.collect();
         if !failures.is_empty() {
-            let (pool, count) = (gossip_pool_name(api, is_wan), failures.len());
+            let pool = gossip_pool_name(api, is_wan);
+            let count = failures.len();
             self.0
                 .push(format!("{pool} error: {count}/{} nodes reported failure", responses.len()));
             self.0.extend(failures);

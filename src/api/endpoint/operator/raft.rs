@@ -27,7 +27,8 @@ pub(crate) async fn get_raft_configuration(api: Api, call: ApiCall) -> Result<Re
 pub(crate) async fn remove_peer(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.acl.can_write_operator().or_deny("operator:write", "")?;
     let bad_request = |message: &str| Err(ApiError::Invalid(format!("Bad request: {message}")));
-    let (id, address) = (call.params.non_empty_value("id"), call.params.non_empty_value("address"));
+    let id = call.params.non_empty_value("id");
+    let address = call.params.non_empty_value("address");
     call.require_local_datacenter(&api.options)?;
     let (kind, value) = match (id, address) {
         (None, None) => {

@@ -62,7 +62,8 @@ pub(crate) async fn save_snapshot(api: Api, call: ApiCall) -> Result<Response, A
     let writer = SnapshotBodyWriter { sender, handle: Handle::current() };
     let datacenter = api.options.datacenter.clone();
     let produce = move || {
-        let (started, index) = (tokio::time::Instant::now(), view.revision().0);
+        let started = tokio::time::Instant::now();
+        let index = view.revision().0;
         let _permit = permit;
         let mut writer = BufWriter::with_capacity(SNAPSHOT_CHUNK_BYTES, writer);
         let written = archive::write(&view, &datacenter, description, now, &mut writer)

@@ -170,7 +170,8 @@ fn parse_policy_or_role_links(
     key: &str,
 ) -> Result<Vec<AclLinkInput>, ApiError> {
     let link = |object: JsonObject<'_>| {
-        let (id, name) = (object.get_str("ID")?.to_owned(), object.get_str("Name")?.to_owned());
+        let id = object.get_str("ID")?.to_owned();
+        let name = object.get_str("Name")?.to_owned();
         Ok(AclLinkInput { id, name })
     };
     object.get_objects(key, "structs.ACLTokenLink")?.into_iter().map(link).collect()

@@ -82,7 +82,9 @@ impl ClaimRules {
     ) -> Result<(), &'static str> {
         let [issued_at, not_before, expires_at] =
             ["iat", "nbf", "exp"].map(|key| parse_numeric_date(claims.get(key)));
-        let (issued_at, not_before, expires_at) = (issued_at?, not_before?, expires_at?);
+        let issued_at = issued_at?;
+        let not_before = not_before?;
+        let expires_at = expires_at?;
         if requires_expiry && expires_at.is_none() {
             return Err(EXPIRED);
         }
@@ -139,7 +141,8 @@ impl ClaimMappings {
         &self,
         claims: &Map<String, Value>,
     ) -> Result<VerifiedIdentity, String> {
-        let (mut value, mut list) = (BTreeMap::new(), BTreeMap::new());
+        let mut value = BTreeMap::new();
+        let mut list = BTreeMap::new();
         for (claim, name) in &self.values {
             if let Some(found) = find_claim(claims, claim) {
                 let invalid =

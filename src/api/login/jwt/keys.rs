@@ -43,7 +43,8 @@ impl JwtPublicKey {
         if differ(&token.key_id, &self.id) || differ(&token.algorithm, &self.algorithm) {
             return false;
         }
-        let (signed, signature) = (token.signing_input.as_bytes(), token.signature.as_slice());
+        let signed = token.signing_input.as_bytes();
+        let signature = token.signature.as_slice();
         match (&self.material, token.algorithm.as_str()) {
             (KeyMaterial::Rsa { modulus, exponent }, algorithm) => {
                 let key = RsaPublicKeyComponents { n: modulus, e: exponent };

@@ -63,7 +63,8 @@ impl JwtVerifier {
         }
         let mut sources = Vec::new();
         for (source, url, ca_cert) in remote {
-            let (url, ca_cert) = (url?, ca_cert?);
+            let url = url?;
+            let ca_cert = ca_cert?;
             if !url.is_empty() {
                 let keys = RemoteKeyCache::new(source.is_discovery, url, &ca_cert);
                 let invalid = || {
@@ -75,7 +76,8 @@ impl JwtVerifier {
                 };
                 sources.push(VerifierKeys::Remote(keys.ok_or_else(invalid)?));
             } else if !ca_cert.is_empty() {
-                let (url, ca_cert) = (source.url_key, source.ca_cert_key);
+                let url = source.url_key;
+                let ca_cert = source.ca_cert_key;
                 return fail_with_invalid_config(format!(
                     "'{ca_cert}' should not be set unless '{url}' is set"
                 ));

@@ -41,7 +41,8 @@ impl JwtSigner {
 
     fn to_jwk(&self, id: &str) -> Value {
         let (x, y) = self.pair.public_key().as_ref()[1..].split_at(32);
-        let (x, y) = (BASE64.encode(x), BASE64.encode(y));
+        let x = BASE64.encode(x);
+        let y = BASE64.encode(y);
         json!({ "kty": "EC", "crv": "P-256", "kid": id, "x": x, "y": y })
     }
 }

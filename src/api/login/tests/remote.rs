@@ -51,13 +51,15 @@ impl FakeProvider {
             .unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let url = format!("https://{}", listener.local_addr().unwrap());
-        let (responses, requests) = (ResponsesByPath::default(), ReceivedRequests::default());
+        let responses = ResponsesByPath::default();
+        let requests = ReceivedRequests::default();
         let mut server = JoinSet::new();
         let state = (Arc::clone(&responses), Arc::clone(&requests));
         server.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, state) = (acceptor.clone(), state.clone());
+                let acceptor = acceptor.clone();
+                let state = state.clone();
                 connections.spawn(async move {
                     if let Ok(stream) = acceptor.accept(stream).await {
                         serve_connection(stream, &state).await;
@@ -124,7 +126,9 @@ async fn serve_connection(
 
 #[tokio::test]
 async fn key_refetch_is_rate_limited() {
-    let (idp, old, new) = (FakeProvider::start().await, JwtSigner::new(), JwtSigner::new());
+    let idp = FakeProvider::start().await;
+    let old = JwtSigner::new();
+    let new = JwtSigner::new();
     let settings = json!({ "JWKSURL": format!("{}/keys", idp.url), "JWKSCACert": idp.pem });
     let verifier = LoginVerifier::new("jwt", &settings.to_string()).unwrap();
     let sign_with = |signer: &JwtSigner, id: &str, at: u64| {
@@ -210,7 +214,8 @@ async fn cached_keys_outlast_a_rate_limit_and_a_hanging_provider() {
 
 #[tokio::test]
 async fn oidc_discovery_supplies_keys_and_issuer() {
-    let (idp, signer) = (FakeProvider::start().await, JwtSigner::new());
+    let idp = FakeProvider::start().await;
+    let signer = JwtSigner::new();
     let url = idp.url.clone();
     let settings = json!({ "OIDCDiscoveryURL": url, "OIDCDiscoveryCACert": idp.pem });
     let provider = |issuer: &str, algorithm: &str| {
@@ -300,7 +305,8 @@ async fn kubernetes_token_review_identifies_the_account() {
 
 #[tokio::test]
 async fn key_set_may_be_empty_at_first_but_not_unusable() {
-    let (idp, signer) = (FakeProvider::start().await, JwtSigner::new());
+    let idp = FakeProvider::start().await;
+    let signer = JwtSigner::new();
     let settings = json!({ "JWKSURL": format!("{}/k", idp.url), "JWKSCACert": idp.pem });
     let token = signer.sign(&json!({ "alg": "ES256" }), &json!({ "exp": NOW + 60, "iat": NOW }));
     for (keys, expected) in [

@@ -150,7 +150,8 @@ impl<K: PartialEq> ReadPool<K> {
     ) -> Result<Option<Arc<QueuedRead<K>>>, ApiError> {
         let mut queue = lock(&self.queue);
         queue.retain(|read| 0 < read.strong_count());
-        let (mut own, mut limited) = (0, 0);
+        let mut own = 0;
+        let mut limited = 0;
         for read in queue.iter().filter_map(Weak::upgrade) {
             if key.is_some() && read.key == key {
                 return Ok(Some(read));

@@ -11,7 +11,8 @@ fn client(number: u8) -> ReadCaller {
 /// Queues pairs of a client and a key while all threads are busy. Returns the keys in the order in
 /// which they were read, and each request's result. The read of key 0 fails.
 async fn run_queued(requests: &[(u8, usize)]) -> (Vec<usize>, Vec<Option<usize>>) {
-    let (pool, order) = (&ReadPool::new(1), &Mutex::new(Vec::new()));
+    let pool = &ReadPool::new(1);
+    let order = &Mutex::new(Vec::new());
     let busy = pool.threads.acquire_many(2).await.unwrap();
     let request = |(number, key): (u8, usize)| async move {
         let read = || -> Result<SharedResult, _> {
@@ -81,7 +82,8 @@ async fn one_client_leaves_a_thread_for_the_others() {
 
 #[test]
 fn blocking_queries_neither_are_refused_nor_cause_refusals() {
-    let (pool, watcher) = (ReadPool::new(1), ReadCaller { is_blocking_query: true, ..client(1) });
+    let pool = ReadPool::new(1);
+    let watcher = ReadCaller { is_blocking_query: true, ..client(1) };
     let _woken: Vec<_> =
         (0..=LARGE_READS_QUEUED_MAX).map(|key| pool.enqueue(watcher, Some(key)).unwrap()).collect();
     assert!(pool.enqueue(client(1), None).is_ok());

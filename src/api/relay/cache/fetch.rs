@@ -24,7 +24,8 @@ impl CachedRead {
         blocking: Option<&BlockingOptions>,
     ) -> Result<Response, Response> {
         // A response that a concurrent read stores does not make this one outdated.
-        let (known, version) = (entry.state().index(), entry.state().version);
+        let known = entry.state().index();
+        let version = entry.state().version;
         let mut response = self.send(blocking).await;
         if !is_failure(response.status()) && index_of(response.headers()) < known {
             if !self.has_leader(&response) {

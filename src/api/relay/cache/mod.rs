@@ -171,7 +171,8 @@ impl CachedRead {
 
     /// Returns the entry's response if it has one, and `is_allowed` accepts its age.
     fn repeat_if(&self, entry: &Entry, is_allowed: impl Fn(Duration) -> bool) -> Option<Response> {
-        let (outage, state) = (self.outage_duration(), entry.state());
+        let outage = self.outage_duration();
+        let state = entry.state();
         let age = state.age(outage);
         let stored = state.response?;
         if !is_allowed(age) {

@@ -158,7 +158,8 @@ impl CachedRead {
     }
 
     fn build_request(&self, blocking: Option<&BlockingOptions>) -> Request<()> {
-        let ((mut head, ()), target) = (Request::new(()).into_parts(), &self.key.target);
+        let (mut head, ()) = Request::new(()).into_parts();
+        let target = &self.key.target;
         let uri = match blocking {
             Some(it) => format!("{target}&index={}&wait={}ns", it.index.0, it.wait.as_nanos()),
             None => target.clone(),
@@ -186,7 +187,8 @@ impl CachedRead {
 /// Returns how a route is cached and, for the key/value store, the decoded key or prefix.
 fn classify(api: &Api, route: &str, suffix: &str, head: &Parts) -> Option<(ReadKind, Vec<u8>)> {
     api.services.relay.as_ref()?;
-    let (rules, query) = (api.services.rules.load(), head.uri.query().unwrap_or_default());
+    let rules = api.services.rules.load();
+    let query = head.uri.query().unwrap_or_default();
     if head.method != Method::GET
         || !rules.allows_cached
         || CACHED_URL_BYTES_MAX < suffix.len() + query.len()

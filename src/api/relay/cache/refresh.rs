@@ -22,7 +22,8 @@ impl CachedRead {
     /// Does nothing if the entry is already being refreshed, or too many others are.
     pub(super) fn start_refreshing(&self, entry: &Arc<Entry>) {
         // The lock keeps two reads from starting a task each.
-        let (table, tasks) = (lock(self.table()), &self.api.cache.refreshers);
+        let table = lock(self.table());
+        let tasks = &self.api.cache.refreshers;
         let tasks_max = CACHE_REFRESHES_MAX / if table.is_reused(&self.key) { 1 } else { 2 };
         let state = entry.state();
         if self.kind != ReadKind::Refreshed
@@ -40,7 +41,9 @@ impl CachedRead {
     }
 
     async fn refresh(mut self, entry: Arc<Entry>) {
-        let (api, token, mut changes) = (self.api.clone(), self.watch_token(), entry.subscribe());
+        let api = self.api.clone();
+        let token = self.watch_token();
+        let mut changes = entry.subscribe();
         let following = unless_permissions_change(&token, &entry.acl, self.follow_changes(&entry));
         let is_valid = tokio::select! {
             biased;
@@ -56,7 +59,8 @@ impl CachedRead {
 
     /// Returns `true` when the entry has become unused, and `false` when it must be removed.
     async fn follow_changes(&mut self, entry: &Arc<Entry>) -> bool {
-        let (consumed, mut wait) = (self.consumed.take(), CONFIRMATION_WAIT);
+        let consumed = self.consumed.take();
+        let mut wait = CONFIRMATION_WAIT;
         let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         while entry.is_watched()
             || lock(self.table()).was_used_within(&self.key, CACHE_REFRESH_IDLE_TIME)
@@ -110,7 +114,8 @@ impl CachedRead {
 
     /// Waits for `delay`, or until an outage ends.
     async fn back_off(&self, delay: Duration) {
-        let (deadline, was_down) = (Instant::now() + delay, self.outage_duration().is_some());
+        let deadline = Instant::now() + delay;
+        let was_down = self.outage_duration().is_some();
         while Instant::now() < deadline && (!was_down || self.outage_duration().is_some()) {
             sleep(delay.min(OUTAGE_POLL_INTERVAL)).await;
         }

@@ -42,7 +42,8 @@ impl StoredResponse {
             return Ok(Err(response));
         }
         let (head, body) = response.into_parts();
-        let (mut chunks, mut body) = (body.into_data_stream(), Vec::new());
+        let mut chunks = body.into_data_stream();
+        let mut body = Vec::new();
         let mut reservation = client.map(BudgetReservation::empty);
         while let Some(chunk) = chunks.next().await {
             body.extend_from_slice(&chunk.map_err(|_| RelayError::ConnectionLost)?);
@@ -120,7 +121,8 @@ mod tests {
     #[tokio::test]
     async fn bodies_count_once_and_are_streamed_beyond_the_budget() {
         // The budget is global, so no other test may use this address.
-        let (client, body) = (IpAddr::from([192, 0, 2, 94]), Bytes::from(vec![7; 8_000_000]));
+        let client = IpAddr::from([192, 0, 2, 94]);
+        let body = Bytes::from(vec![7; 8_000_000]);
         let read = || StoredResponse::read(Response::new(body.clone().into()), Some(client));
         let mut unread = Vec::new();
         for _ in 0..HTTP_CLIENT_UNREAD_BYTES_MAX / 8_000_000 {

@@ -230,7 +230,8 @@ const ENTRY_BYTES: usize = 3_000;
 #[tokio::test(start_paused = true)]
 async fn scan_stays_within_the_limits_and_displaces_no_regular_read() {
     for body in [0, 100_000].map(|bytes| axum::body::Bytes::from(vec![0; bytes])) {
-        let (mut table, mut entries) = (CacheTable::default(), Vec::new());
+        let mut table = CacheTable::default();
+        let mut entries = Vec::new();
         for number in [0].into_iter().chain(0..10_000) {
             let key = CacheKey { target: number.to_string(), ..CacheKey::default() };
             let entry = table.find_or_insert(&key, &Authorizer::allow_all());

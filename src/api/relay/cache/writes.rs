@@ -33,7 +33,8 @@ pub(crate) async fn relay_key_write(
     mut body: Body,
     rate: RateClass,
 ) -> Result<Response, ApiError> {
-    let (uri, bytes_max) = (request.uri(), api.options.txn_bytes_max);
+    let uri = request.uri();
+    let bytes_max = api.options.txn_bytes_max;
     let paths = if let Some(path) = uri.path().strip_prefix(KV_ROUTE) {
         let is_prefix = QueryParams::parse(uri.query().unwrap_or_default())?.has("recurse");
         decode_percent_bytes(path, "path").ok().map(|path| vec![(path, is_prefix)])

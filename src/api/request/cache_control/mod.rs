@@ -55,7 +55,8 @@ impl CacheControl {
 
     /// Returns `None` if any age is allowed.
     pub(crate) fn to_header(self) -> Option<HeaderValue> {
-        let (age, extension) = (self.age_max?.as_secs(), self.stale_if_error.as_secs());
+        let age = self.age_max?.as_secs();
+        let extension = self.stale_if_error.as_secs();
         format!("max-age={age}, stale-if-error={extension}").parse().ok()
     }
 

@@ -108,7 +108,8 @@ pub(in crate::request::filter) struct ParsedComparison {
 
 impl fmt::Display for ParsedComparison {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (selector, value) = (self.selector.to_filter_syntax(), quote(&self.value));
+        let selector = self.selector.to_filter_syntax();
+        let value = quote(&self.value);
         match self.operator.kind {
             OperatorKind::Empty if self.operator.is_negated => {
                 write!(out, "{selector} is not empty")

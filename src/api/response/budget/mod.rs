@@ -70,7 +70,8 @@ impl BudgetReservation {
         // A response larger than the per-client limit could never be reserved, so count it as
         // exactly that limit.
         let bytes = size.min(HTTP_CLIENT_UNREAD_BYTES_MAX).saturating_sub(self.bytes);
-        let (client, mut unread_bytes) = (self.client, self.budget.lock());
+        let client = self.client;
+        let mut unread_bytes = self.budget.lock();
         let client_bytes = unread_bytes.by_client.get(&client).copied().unwrap_or(0);
         if HTTP_CLIENT_UNREAD_BYTES_MAX < client_bytes + bytes {
             return Err(ApiError::Busy(

@@ -27,7 +27,8 @@ fn invalid_names_report_the_reason() {
 fn tags_and_ids_allow_long_arbitrary_strings() {
     let rule = format!("rule=Host(`a`)\n{}", "x".repeat(TAG_BYTES_MAX - 15));
     assert_eq!(Tag::new(&rule).unwrap().as_str(), rule);
-    let (bytes, bytes_max) = (TAG_BYTES_MAX + 1, TAG_BYTES_MAX);
+    let bytes = TAG_BYTES_MAX + 1;
+    let bytes_max = TAG_BYTES_MAX;
     assert_eq!(Tag::new(&format!("{rule}x")), Err(NameError::TooLong { bytes, bytes_max }));
     let id = ServiceId::new(&"\t".repeat(SERVICE_ID_BYTES_MAX)).unwrap();
     assert_eq!(
@@ -53,7 +54,8 @@ fn host_labels_are_letters_digits_and_hyphens() {
 
 #[test]
 fn names_that_dns_clients_cannot_resolve_have_a_warning() {
-    let (long, longest) = ("x".repeat(64), "x".repeat(63));
+    let long = "x".repeat(64);
+    let longest = "x".repeat(63);
     for (name, is_label, is_name) in [
         ("web_1", true, true),
         ("Bücher", false, false),

@@ -411,9 +411,11 @@ impl fmt::Display for AuditedChange {
 /// Formats a whole sentence.
 impl fmt::Display for AuditGap {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (server, until) = (&self.server, self.until.0);
+        let server = &self.server;
+        let until = self.until.0;
         let period = format!("from {} to {until}", self.from.unwrap_or_default().0);
-        let (count, category) = (self.count.unwrap_or(0), self.category.as_deref().unwrap_or(""));
+        let count = self.count.unwrap_or(0);
+        let category = self.category.as_deref().unwrap_or("");
         let noun = if count == 1 { "record" } else { "records" };
         let lost = format!("{count} {noun} of the category `{category}`, {period}");
         out.write_str(&match self.cause {

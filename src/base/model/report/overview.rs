@@ -153,7 +153,8 @@ impl Overview {
             ServiceState::Maintenance => self.service_states.maintenance += 1,
             ServiceState::Healthy => self.service_states.healthy += 1,
         }
-        let (instances, passing) = (health.instances(), health.states.passing);
+        let instances = health.instances();
+        let passing = health.states.passing;
         self.services.total += 1;
         self.services.failing += usize::from(passing < instances);
         self.instances.total += instances;
@@ -164,7 +165,8 @@ impl Overview {
         }
         let checked = health.failing.iter().filter(|it| !it.worst.texts.id.is_empty());
         if let Some(it) = checked.min_by_key(|it| it.worst.status()) {
-            let (service, service_id) = (health.name.to_owned(), it.id.to_owned());
+            let service = health.name.to_owned();
+            let service_id = it.id.to_owned();
             let base = OverviewFailure::new(&it.worst, health.rank());
             self.urgent.push(OverviewFailure { service, instances, passing, service_id, ..base });
         } else if passing == instances && self.passing_services.len() < PASSING_SERVICES_MAX {

@@ -391,7 +391,8 @@ impl<'a> FailingCheck<'a> {
 impl Problem {
     #[must_use]
     pub fn node_warning(node: &str, text: &str) -> Self {
-        let (node, output) = (node.to_owned(), to_safe_line(text));
+        let node = node.to_owned();
+        let output = to_safe_line(text);
         Self { kind: ProblemKind::Warning, node, output, ..Self::default() }
     }
 
@@ -444,7 +445,8 @@ impl ClusterFacts {
             });
         }
         if self.is_duplicate {
-            let (kind, output) = (ProblemKind::DuplicateCluster, DUPLICATE_OUTPUT.to_owned());
+            let kind = ProblemKind::DuplicateCluster;
+            let output = DUPLICATE_OUTPUT.to_owned();
             problems.push(Problem { kind, output, ..Problem::default() });
         }
         problems.extend_from_slice(&self.others);

@@ -172,7 +172,8 @@ impl fmt::Display for GoDuration {
             }
         }
         let seconds = self.0.as_secs();
-        let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+        let hours = seconds / 3600;
+        let minutes = seconds / 60 % 60;
         if 0 < hours {
             write!(out, "{hours}h")?;
         }
@@ -190,7 +191,8 @@ fn write_duration_in_unit(
     unit_nanos: u128,
     unit: &str,
 ) -> fmt::Result {
-    let (whole, rest) = (nanos / unit_nanos, nanos % unit_nanos);
+    let whole = nanos / unit_nanos;
+    let rest = nanos % unit_nanos;
     if rest == 0 {
         return write!(out, "{whole}{unit}");
     }

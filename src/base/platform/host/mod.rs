@@ -143,9 +143,11 @@ fn os_release_value<'a>(text: &'a str, name: &str) -> &'a str {
 /// Returns usage statistics for the root file system.
 fn root_disk_usage(mounts: &str) -> nix::Result<Value> {
     let usage = disk_usage(Path::new("/"))?;
-    let (total, free) = (usage.total_bytes, usage.available_bytes);
+    let total = usage.total_bytes;
+    let free = usage.available_bytes;
     let used = total.saturating_sub(usage.free_bytes);
-    let (inodes, inodes_free) = (usage.inodes, usage.free_inodes);
+    let inodes = usage.inodes;
+    let inodes_free = usage.free_inodes;
     let inodes_used = inodes.saturating_sub(inodes_free);
     Ok(json!({
         "path": "/",

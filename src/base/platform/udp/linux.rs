@@ -173,7 +173,8 @@ impl ReplyBatch {
         while let Some(addresses) = self.addresses.get(sent..).filter(|rest| !rest.is_empty()) {
             let slices = self.replies.each_ref().map(|reply| [IoSlice::new(reply)]);
             let slices = slices.iter().skip(sent);
-            let (fd, flags) = (socket.as_raw_fd(), MsgFlags::empty());
+            let fd = socket.as_raw_fd();
+            let flags = MsgFlags::empty();
             let count = match &self.local {
                 None => {
                     let headers = &mut self.headers;

@@ -61,7 +61,8 @@ pub fn send_single_reply(
     local: Option<PacketInfo>,
 ) -> Result<(), Errno> {
     let from = local.as_ref().map(PacketInfo::control_message);
-    let (fd, flags) = (socket.as_raw_fd(), MsgFlags::empty());
+    let fd = socket.as_raw_fd();
+    let flags = MsgFlags::empty();
     let address = SockaddrStorage::from(destination);
     sendmsg(fd, &[IoSlice::new(reply)], from.as_slice(), flags, Some(&address)).map(drop)
 }

@@ -49,9 +49,11 @@ impl QueryBatch {
         handle: impl FnOnce(&mut dyn Iterator<Item = ReceivedQuery<'_>>),
     ) -> Result<(), Errno> {
         let mut slices = [IoSliceMut::new(&mut self.buffer)];
-        let (fd, control) = (socket.as_raw_fd(), Some(self.control.as_mut_slice()));
+        let fd = socket.as_raw_fd();
+        let control = Some(self.control.as_mut_slice());
         let message = recvmsg::<SockaddrStorage>(fd, &mut slices, control, MsgFlags::empty())?;
-        let (length, metadata) = (message.bytes, parse_metadata(&message));
+        let length = message.bytes;
+        let metadata = parse_metadata(&message);
         let query = metadata.zip(self.buffer.get(..length));
         let query = query.map(|((source, local), bytes)| ReceivedQuery { bytes, source, local });
         handle(&mut query.into_iter());

@@ -72,7 +72,8 @@ fn portable_receive_times_out_so_that_its_thread_can_stop() {
 #[test]
 fn reply_source_defaults_to_the_header_destination() {
     let source = |local, header| {
-        let (ipi_spec_dst, ipi_addr) = (in_addr { s_addr: local }, in_addr { s_addr: header });
+        let ipi_spec_dst = in_addr { s_addr: local };
+        let ipi_addr = in_addr { s_addr: header };
         reply_packet_info(in_pktinfo { ipi_ifindex: 1, ipi_spec_dst, ipi_addr }).ipi_spec_dst.s_addr
     };
     assert_eq!((source(7, 9), source(0, 9)), (7, 9));

@@ -99,7 +99,8 @@ impl<K: Ord + Clone> RepeatSuppressor<K> {
             let is_quiet = burst.last.after(REPEATS_QUIET_PERIOD) <= now;
             let is_summary_due = burst.suppressed_since.after(REPEATS_SUMMARY_INTERVAL) <= now;
             if 0 < burst.suppressed && (is_quiet || is_summary_due) {
-                let (count, span) = (burst.suppressed, now.since(burst.suppressed_since));
+                let count = burst.suppressed;
+                let span = now.since(burst.suppressed_since);
                 burst.suppressed = 0;
                 summaries.push(RepeatSummary { subject: subject.clone(), count, span });
             }

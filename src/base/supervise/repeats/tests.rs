@@ -10,7 +10,8 @@ use crate::model::time::Now;
 /// Simulates one hour with events at the given seconds. In the output, `=` marks a logged event and
 /// `+` a summary.
 fn check(events: impl IntoIterator<Item = u64>, expected: &Expect) {
-    let (mut repeats, mut text) = (RepeatSuppressor::default(), String::new());
+    let mut repeats = RepeatSuppressor::default();
+    let mut text = String::new();
     let mut events = events.into_iter().peekable();
     let at = |second: u64| Now::default().after(Duration::from_secs(second));
     for second in 0..=3_600 {
@@ -50,7 +51,8 @@ fn burst_is_summarized_after_quiet_period() {
 
 #[test]
 fn subjects_over_the_limit_share_one_entry() {
-    let (mut repeats, now) = (RepeatSuppressor::default(), Now::default());
+    let mut repeats = RepeatSuppressor::default();
+    let now = Now::default();
     let count = REPEATS_SUBJECTS_MAX * 3;
     let logged = (0..count).filter(|subject| repeats.record_and_should_log(subject, now)).count();
     assert_eq!(logged, REPEATS_SUBJECTS_MAX + REPEATS_LOGGED_MAX as usize);

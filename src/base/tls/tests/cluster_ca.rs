@@ -47,7 +47,8 @@ fn sign_at(
     now: Now,
 ) -> Result<IssuedCertificate, TlsError> {
     let key = &RequestedKey::from_signing_request(request)?;
-    let (node, names) = (&NodeName::new("web").unwrap(), &server_names());
+    let node = &NodeName::new("web").unwrap();
+    let names = &server_names();
     issue_certificate(ca, CertificateOrder { key, node, role, names, now, lifetime: DAY * 3 })
 }
 
@@ -67,7 +68,8 @@ fn agent_without_certificate() -> AgentTls {
 }
 
 fn enrol(ca: &Authority, role: AgentRole) -> (AgentTls, PrivateKeyPem) {
-    let (agent, (key, certificate)) = (agent_without_certificate(), issue(ca, role));
+    let agent = agent_without_certificate();
+    let (key, certificate) = issue(ca, role);
     agent.install_certificate(&key, &certificate).unwrap();
     (agent, key)
 }
@@ -79,7 +81,8 @@ async fn assert_outcome(client: &AgentTls, server: &AgentTls, expected: &str) {
 
 #[test]
 fn signing_request_contributes_only_its_key() {
-    let (ca, key) = (create_authority(now()).unwrap(), generate_key().unwrap());
+    let ca = create_authority(now()).unwrap();
+    let key = generate_key().unwrap();
     let mut params = CertificateParams::new(["server.dc1.consul".to_owned()]).unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let request = params.serialize_request(&KeyPair::from_pem(&key.0).unwrap()).unwrap();
@@ -99,7 +102,8 @@ fn invalid_signing_requests_are_refused() {
     let valid = signing_request(&generate_key().unwrap()).unwrap();
     let mut der = CertificateSigningRequestDer::from_pem_slice(valid.as_bytes()).unwrap().to_vec();
     *der.last_mut().unwrap() ^= 1;
-    let (label, body) = ("CERTIFICATE REQUEST", STANDARD.encode(der));
+    let label = "CERTIFICATE REQUEST";
+    let body = STANDARD.encode(der);
     let damaged = format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----\n");
     let p384 =
         PrivateKeyPem(KeyPair::generate_for(&PKCS_ECDSA_P384_SHA384).unwrap().serialize_pem());
@@ -169,7 +173,8 @@ fn chains_reach_the_last_four_authorities() {
 
 #[test]
 fn retired_authority_is_trusted_until_the_overlap_ends() {
-    let (start, old) = (now(), create_authority(now()).unwrap());
+    let start = now();
+    let old = create_authority(now()).unwrap();
     let chain = parse_chain(&issue(&old, AgentRole::Server).1);
     let new = rotate_authority(&old, start, Some(DAY)).unwrap();
     let is_trusted = |ca: &Authority, after: Duration| {
@@ -211,7 +216,8 @@ fn rotation_under_a_fast_clock_locks_nobody_out() {
 
 #[test]
 fn including_the_hashed_certificate_is_not_enough() {
-    let (ca, other) = (create_authority(now()).unwrap(), create_authority(now()).unwrap());
+    let ca = create_authority(now()).unwrap();
+    let other = create_authority(now()).unwrap();
     let mut certificate = issue(&other, AgentRole::Server).1;
     certificate.chain.push_str(&ca.certificate);
     let chain = parse_chain(&certificate);
@@ -248,7 +254,8 @@ async fn enrolled_agents_verify_each_other() {
 
 #[tokio::test]
 async fn auto_encrypt_certificate_never_identifies_a_server() {
-    let (fixture, ca) = (CertFixture::new(), create_authority(now()).unwrap());
+    let fixture = CertFixture::new();
+    let ca = create_authority(now()).unwrap();
     let agent = |certificate: &str, issuance: Issuance, verifies: bool| {
         let config = TlsConfig {
             rpc: TlsFiles { verify_incoming: verifies, ..fixture.files(certificate) },
@@ -261,8 +268,10 @@ async fn auto_encrypt_certificate_never_identifies_a_server() {
     };
     let servers = [false, true].map(|it| agent("server", Issuance::AutoEncryptServer, it));
     let issuance = Issuance::AutoEncryptClient { dns_san: Vec::new(), ip_san: Vec::new() };
-    let (client, peer) = (agent("", issuance, false), fixture.agent("server", "name"));
-    let (anonymous, stranger) = (fixture.agent("", "out"), fixture.agent("stranger", "out"));
+    let client = agent("", issuance, false);
+    let peer = fixture.agent("server", "name");
+    let anonymous = fixture.agent("", "out");
+    let stranger = fixture.agent("stranger", "out");
     // Installing a certificate or roots does not read the operator's files.
     fs_err::remove_file(fixture.path("ca")).unwrap();
     let (key, certificate) = issue(&ca, AgentRole::Server);

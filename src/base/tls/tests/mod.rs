@@ -68,7 +68,8 @@ impl CertFixture {
         let path_for = |end: &str| {
             (!certificate.is_empty()).then(|| self.path(&format!("{certificate}{end}")))
         };
-        let (cert_file, key_file) = (path_for(""), path_for("-key"));
+        let cert_file = path_for("");
+        let key_file = path_for("-key");
         TlsFiles { ca_file: Some(self.path("ca")), cert_file, key_file, ..TlsFiles::default() }
     }
 
@@ -161,7 +162,8 @@ async fn handshake_follows_both_agents_settings() {
 #[tokio::test]
 async fn server_name_depends_on_datacenter() {
     let fixture = CertFixture::new();
-    let (near, far) = (fixture.agent("server", "name"), fixture.agent("far", "name"));
+    let near = fixture.agent("server", "name");
+    let far = fixture.agent("far", "name");
     assert!(describe_handshake(&near, &far).await.contains("not valid for name"));
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let to = listener.local_addr().unwrap();
@@ -175,7 +177,8 @@ async fn server_name_depends_on_datacenter() {
 #[tokio::test]
 async fn reload_applies_to_next_connection() {
     let fixture = CertFixture::new();
-    let (client, server) = (fixture.agent("", "out"), fixture.agent("old", ""));
+    let client = fixture.agent("", "out");
+    let server = fixture.agent("old", "");
     assert!(describe_handshake(&client, &server).await.contains("expired"));
     server.reload_from(&fixture.agent("server", ""));
     assert_eq!(describe_handshake(&client, &server).await, "encrypted");
@@ -204,7 +207,8 @@ fn consul_ca_can_issue_certificates() {
         is_server: false,
     };
     let pem = authority.issue(subject, valid_for_days(1)).unwrap();
-    let (certificate, own_key) = (fixture.path().join("a.pem"), fixture.path().join("a-key.pem"));
+    let certificate = fixture.path().join("a.pem");
+    let own_key = fixture.path().join("a-key.pem");
     fs::write(&certificate, pem.certificate).unwrap();
     fs::write(&own_key, pem.key).unwrap();
     let files = TlsFiles {
@@ -250,7 +254,8 @@ async fn peer_check_reports_certificate_problems() {
         let ((), findings) = tokio::join!(serve, checking);
         write!(all, "{name}\n{}", format_findings(&findings.unwrap())).unwrap();
     }
-    let (server, without_identity) = (fixture.agent("server", "in"), fixture.files(""));
+    let server = fixture.agent("server", "in");
+    let without_identity = fixture.files("");
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let to = listener.local_addr().unwrap();
     let serve = async { server.accept_rpc(listener.accept().await.unwrap().0).await.map(drop) };

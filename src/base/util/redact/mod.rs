@@ -20,7 +20,8 @@ pub fn redact(text: &str) -> Cow<'_, str> {
         return Cow::Borrowed(text);
     }
     secrets.sort_by_key(|secret| secret.start);
-    let (mut redacted, mut copied_to) = (String::new(), 0);
+    let mut redacted = String::new();
+    let mut copied_to = 0;
     for secret in secrets {
         if copied_to < secret.start {
             redacted.extend([text.get(copied_to..secret.start).unwrap_or_default(), HIDDEN]);
@@ -64,7 +65,8 @@ pub fn redact_urls(text: &str) -> Cow<'_, str> {
 /// it, up to `decodings` times, so ranges may overlap. A range never splits a UTF-8 character,
 /// since each boundary is next to an ASCII character or at the end.
 fn find_secrets(text: &[u8], decodings: usize) -> Vec<Range<usize>> {
-    let (mut secrets, mut at) = (Vec::new(), 0);
+    let mut secrets = Vec::new();
+    let mut at = 0;
     while let Some(rest @ [_, ..]) = text.get(at..) {
         let (name, after) = rest.split_at(count_leading_matching_bytes(rest, is_name_byte));
         if is_join_token(name) {
@@ -206,7 +208,9 @@ fn quoted_content_length(text: &[u8], backslashes: usize, mark: u8) -> usize {
 fn percent_decode(text: &[u8]) -> (Vec<u8>, Vec<usize>) {
     let digit = |at: usize| char::from(*text.get(at)?).to_digit(16);
     let escape = |at: usize| u8::try_from(digit(at + 1)? * 16 + digit(at + 2)?).ok();
-    let (mut decoded, mut offsets, mut at) = (Vec::new(), Vec::new(), 0);
+    let mut decoded = Vec::new();
+    let mut offsets = Vec::new();
+    let mut at = 0;
     while let Some(&byte) = text.get(at) {
         let (byte, length) = match byte {
             b'%' => escape(at).map_or((byte, 1), |byte| (byte, 3)),

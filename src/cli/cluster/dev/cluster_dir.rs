@@ -98,7 +98,8 @@ impl ClusterDir {
         {
             return Ok(());
         }
-        let (dir, ClusterSize { datacenters, servers, clients }) = (self.path.display(), stored);
+        let dir = self.path.display();
+        let ClusterSize { datacenters, servers, clients } = stored;
         let text = match (datacenters, clients) {
             (1, 0) => format!("{dir} has the data of a cluster of {servers}"),
             (1, _) => format!("{dir} has the data of {servers} servers and {clients} clients"),

@@ -19,8 +19,10 @@ pub(super) fn format_agent_table(report: &[ServerReport]) -> String {
         .any(|pair| matches!(pair, [before, after] if before.datacenter != after.datacenter));
     let rows = report.iter().map(|server| {
         let pid = server.pid.map(|pid| pid.to_string()).unwrap_or_default();
-        let (http, dns) = (server.http.to_string(), server.dns.to_string());
-        let (name, datacenter) = (server.name.as_str(), server.datacenter.as_str());
+        let http = server.http.to_string();
+        let dns = server.dns.to_string();
+        let name = server.name.as_str();
+        let datacenter = server.datacenter.as_str();
         let columns = if has_many_datacenters { vec![name, datacenter] } else { vec![name] };
         row(&[&columns[..], &[&format_role(&server.role), &http, &dns, &pid]].concat())
     });
@@ -53,7 +55,8 @@ pub(super) fn format_example_commands(
         lines.push(format!("  lictor dev stop {dir}-kill leader"));
         lines.push(format!("  lictor dev start {dir}").trim_end().to_owned());
     }
-    let (lines, dir_display) = (lines.join("\n"), cluster_dir.path.display());
+    let lines = lines.join("\n");
+    let dir_display = cluster_dir.path.display();
     let exports = match (ClusterSecurity::load(cluster_dir), first.http.ip()) {
         (Some(security), IpAddr::V4(address)) => {
             security.format_env_exports(address, first.http.port())
@@ -140,7 +143,8 @@ mod tests {
     fn server(name: &str, role: AgentRole) -> ServerReport {
         let http = SocketAddr::from(([127, 0, 0, 2], 8500));
         let dns = SocketAddr::from(([127, 0, 0, 2], 8600));
-        let (name, log) = (name.to_owned(), "s.log".into());
+        let name = name.to_owned();
+        let log = "s.log".into();
         let datacenter = "dc1".to_owned();
         ServerReport { name, is_client: false, datacenter, http, dns, pid: Some(7), role, log }
     }

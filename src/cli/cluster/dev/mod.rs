@@ -147,7 +147,8 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             (&flags.place, ControlRequest::Start(flags.servers.clone()), OutputFormat::Pretty)
         }
         Some(DevCommand::Stop(flags)) => {
-            let (servers, kill) = (flags.servers.clone(), flags.kill);
+            let servers = flags.servers.clone();
+            let kill = flags.kill;
             (&flags.place, ControlRequest::Stop { servers, kill }, OutputFormat::Pretty)
         }
     };

@@ -67,8 +67,8 @@ impl ClusterSecurity {
             let created = authority
                 .issue(subject, validity_from_now(CERT_VALIDITY_DAYS))
                 .map_err(tls_to_cli_error)?;
-            let (certificate, key_file) =
-                (path_to(&format!("{name}.pem")), path_to(&format!("{name}-key.pem")));
+            let certificate = path_to(&format!("{name}.pem"));
+            let key_file = path_to(&format!("{name}-key.pem"));
             write_pem_files(&created, &certificate, &key_file)?;
             let text = security.render_agent_config(agent, &key, [&ca, &certificate, &key_file]);
             fs::write(path_to(&format!("{name}.hcl")), text).map_err(CliError::File)?;
@@ -86,7 +86,9 @@ impl ClusterSecurity {
     ) -> String {
         let https = choose_https_port(agent.http).map_or(-1, i32::from);
         let display = |path: &Path| path.display().to_string();
-        let (ca, certificate, key_file) = (display(ca), display(certificate), display(key_file));
+        let ca = display(ca);
+        let certificate = display(certificate);
+        let key_file = display(key_file);
         let token = &self.token;
         format!(
             "encrypt = {key:?}\n\

@@ -107,7 +107,8 @@ impl DevCluster {
             ));
             DevAgent { addresses: addresses.clone(), log, actions, state }
         });
-        let (all, was_controlled) = (servers.collect(), AtomicBool::new(false));
+        let all = servers.collect();
+        let was_controlled = AtomicBool::new(false);
         let token = security.map(|security| security.token.clone());
         Ok(Self { agents: all, was_controlled, http, token })
     }

@@ -129,7 +129,8 @@ fn normalize_locality(parent: &Value) -> Option<Value> {
         let value = locality.get(key).or_else(|| locality.get(key.to_ascii_lowercase()));
         value.and_then(Value::as_str).unwrap_or_default()
     };
-    let (region, zone) = (name("Region"), name("Zone"));
+    let region = name("Region");
+    let zone = name("Zone");
     (!region.is_empty()).then(|| json!({ "Region": region, "Zone": zone }))
 }
 

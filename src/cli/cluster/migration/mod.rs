@@ -35,7 +35,8 @@ fn old_cluster_flags(new: &ClientFlags, address: &str, token_file: Option<&Strin
 /// server on the same machine.
 fn is_same_cluster(old: &AgentClient, new: &AgentClient) -> bool {
     let has_same = |servers: fn(&AgentClient) -> Option<BTreeSet<String>>| {
-        let (old, new) = (servers(old)?, servers(new)?);
+        let old = servers(old)?;
+        let new = servers(new)?;
         Some(!old.is_empty() && old == new)
     };
     has_same(fetch_raft_peers).or_else(|| has_same(fetch_alive_servers)).unwrap_or(false)

@@ -48,7 +48,8 @@ fn list(flags: &ListingFlags, output: &mut Output) -> Result<(), CliError> {
         flags.open_client_rejecting_args(output)?.fetch_json(&request)?;
     flags.print(&machines, output, |machines| {
         let rows = machines.iter().map(|machine| {
-            let (role, services) = (role_label(machine.server), services_label(&machine.services));
+            let role = role_label(machine.server);
+            let services = services_label(&machine.services);
             let token = if machine.join_token_id.is_empty() { "-" } else { &machine.join_token_id };
             row(&[&machine.node, role, &machine.enrol_time, token, &services])
         });

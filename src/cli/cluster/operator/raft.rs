@@ -78,7 +78,9 @@ fn list_peers(flags: &ListPeersFlags, output: &mut Output) -> Result<(), CliErro
         let rows = configuration.servers.iter().map(|server| {
             let state = if server.leader { "leader" } else { "follower" };
             let voter = if server.voter { "true" } else { "false" };
-            let (node, id, address) = (&server.node, &server.id, &server.address);
+            let node = &server.node;
+            let id = &server.id;
+            let address = &server.address;
             row(&[node, id, address, state, voter, &server.protocol_version])
         });
         render_with_header(&["Node", "ID", "Address", "State", "Voter", "RaftProtocol"], rows)

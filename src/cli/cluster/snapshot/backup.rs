@@ -39,8 +39,8 @@ pub(crate) struct Flags {
 }
 
 pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
-    let (client, directory) =
-        (AgentClient::new_without_timeout(&flags.client, output)?, &flags.directory);
+    let client = AgentClient::new_without_timeout(&flags.client, output)?;
+    let directory = &flags.directory;
     let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory);
     created.map_err(io_error_with_context(&format!("Error creating {}", directory.display())))?;
     // With UTC, the names sort by age even when daylight saving time ends.
@@ -100,7 +100,8 @@ fn select_expired(older: &[PathBuf], keep: NonZeroUsize, now: Now) -> Vec<&PathB
 /// A failure is only a warning, because the backup itself needs no access to keys.
 fn store_deadline(client: &AgentClient, deadline: Now, output: &mut Output) {
     let context = format!("cannot write the key {BACKUP_DEADLINE_KEY} for -warn-after");
-    let (path, value) = (format!("/v1/kv/{BACKUP_DEADLINE_KEY}"), deadline.0.to_string());
+    let path = format!("/v1/kv/{BACKUP_DEADLINE_KEY}");
+    let value = deadline.0.to_string();
     if let Err(error) = client.fetch(&ApiRequest::put(&context, path, value.into_bytes())) {
         output.print_diagnostic(&format!("warning: {error}"));
     }
@@ -159,7 +160,8 @@ fn is_superseded(old: &ArchiveMeta, new: &ArchiveMeta) -> bool {
     let is_same_cluster = match (&old.recovery, &new.recovery) {
         (Some(old), Some(new)) => old.cluster_id == new.cluster_id,
         _ => {
-            let (old, new) = (&old.configuration.servers, &new.configuration.servers);
+            let old = &old.configuration.servers;
+            let new = &new.configuration.servers;
             old.iter().any(|server| new.iter().any(|it| it.id == server.id))
         }
     };

@@ -104,7 +104,8 @@ fn find_newest_snapshot(path: &Path) -> io::Result<(PathBuf, ConsulSnapshotMeta)
 
 fn crc64_base64(file: fs::File) -> io::Result<String> {
     let crc = Crc::<u64>::new(&CRC_64_XZ);
-    let (mut digest, mut file) = (crc.digest(), BufReader::new(file));
+    let mut digest = crc.digest();
+    let mut file = BufReader::new(file);
     while let chunk @ [_, ..] = file.fill_buf()? {
         digest.update(chunk);
         let count = chunk.len();

@@ -85,7 +85,8 @@ impl<'a> JobMonitor<'a> {
         for (node, rest) in std::mem::take(&mut self.partial_lines) {
             print_node_output(&node, &rest, output)?;
         }
-        let (exited, acknowledged) = (self.exited, self.acknowledged);
+        let exited = self.exited;
+        let acknowledged = self.acknowledged;
         output
             .print_line(&format!("{exited} / {acknowledged} node(s) completed / acknowledged"))?;
         if self.is_verbose {

@@ -77,7 +77,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if !flags.missing && !flags.dry_run {
         return write_entries(&client, decoded, false, output);
     }
-    let (existing, total) = (find_existing_keys(&client, &decoded)?, decoded.len());
+    let existing = find_existing_keys(&client, &decoded)?;
+    let total = decoded.len();
     client.warn_if_prefix_denied(output);
     decoded.retain(|(key, ..)| !(flags.missing && existing.contains(key)));
     if decoded.len() < total {
@@ -110,7 +111,8 @@ fn find_existing_keys(
     client: &AgentClient,
     entries: &[DecodedEntry],
 ) -> Result<BTreeSet<String>, CliError> {
-    let (context, keys) = ("Error listing the existing keys", || entries.iter().map(|it| &it.0));
+    let context = "Error listing the existing keys";
+    let keys = || entries.iter().map(|it| &it.0);
     let Some((first, last)) = keys().min().zip(keys().max()) else { return Ok(BTreeSet::new()) };
     let shared = first.chars().zip(last.chars()).take_while(|(one, other)| one == other);
     let prefix: String = shared.map(|(character, _)| character).collect();
@@ -186,7 +188,8 @@ fn import_atomically(
     let operations = entries.iter().map(|(key, flags, value)| {
         json!({"KV": {"Verb": verb, "Key": key, "Flags": flags, "Value": STANDARD.encode(value)}})
     });
-    let (body, context) = (operations.collect::<Value>().to_string(), write_error_context(first));
+    let body = operations.collect::<Value>().to_string();
+    let context = write_error_context(first);
     if KV_VALUE_BYTES_MAX < body.len() {
         return Ok(false);
     }

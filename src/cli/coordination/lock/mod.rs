@@ -108,7 +108,8 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             }
             session = create_session(&client, &name, limit) => session?,
         };
-        let (client, session_id) = (&client, &session.id);
+        let client = &client;
+        let session_id = &session.id;
         let context = "Lock acquisition failed";
         let lock = PrefixLock { client, context, prefix, limit, session: session_id, retries_max };
         let outcome = acquire_lock_and_run_program(&lock, &session, &mut job).await;

@@ -9,7 +9,8 @@ use crate::error::CliError;
 
 /// Waits until the lock is free, and acquires it.
 pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
-    let (mut index, mut wait) = (0, BLOCKING_WAIT);
+    let mut index = 0;
+    let mut wait = BLOCKING_WAIT;
     loop {
         let found = lock.read_entries(index, wait).await?;
         index = found.index;

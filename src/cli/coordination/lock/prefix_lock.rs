@@ -50,7 +50,8 @@ impl PrefixLock<'_> {
 
     /// Waits until the lock is lost, or until repeated read errors leave its state unknown.
     pub(super) async fn wait_until_lost(&self) {
-        let (mut index, mut failures) = (0, 0);
+        let mut index = 0;
+        let mut failures = 0;
         loop {
             match self.read_entries(index, BLOCKING_WAIT).await {
                 Ok(found) => {

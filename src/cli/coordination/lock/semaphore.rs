@@ -44,7 +44,8 @@ pub(super) async fn acquire(lock: &PrefixLock<'_>) -> Result<(), CliError> {
         let found = lock.read_entries(index, BLOCKING_WAIT).await?;
         let mut state = parse_semaphore_state(lock, &found.entries)?;
         if state.json.limit != lock.limit {
-            let (stored, local) = (state.json.limit, lock.limit);
+            let stored = state.json.limit;
+            let local = lock.limit;
             let message = format!("semaphore limit conflict (lock: {stored}, local: {local})");
             return Err(semaphore_error(lock, &message));
         }

@@ -52,7 +52,8 @@ pub(super) fn disable(
     output: &mut Output,
 ) -> Result<(), CliError> {
     let request = flags.with_target(ApiRequest::delete("Error disabling maintenance", PATH));
-    let (request, target) = (flags.wait.apply_to(request), describe_target(flags));
+    let request = flags.wait.apply_to(request);
+    let target = describe_target(flags);
     // A server of release 0.19 would release the hold instead.
     let has_only_hold = find_own(client, flags, MaintenanceKind::Failover).is_some()
         && find_own(client, flags, MaintenanceKind::Cluster).is_none();
@@ -74,7 +75,8 @@ pub(super) fn print_remaining(
     output: &mut Output,
 ) {
     for report in fetch_related(client, flags).iter().filter(|it| is_selected(it)).take(NOTES_MAX) {
-        let (kind, command) = (kind_name(report.kind), &report.command);
+        let kind = kind_name(report.kind);
+        let command = &report.command;
         let node = if report.kind == MaintenanceKind::Agent { report.node.as_ref() } else { None };
         let place = node.map(|node| format!(" on node {node:?}")).unwrap_or_default();
         output.print_diagnostic(&if report.kind == MaintenanceKind::Failover {

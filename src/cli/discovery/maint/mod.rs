@@ -85,7 +85,8 @@ impl Flags {
 
     /// Returns the error for an invalid use of the flags that Consul does not have.
     fn find_flag_error(&self) -> Option<&'static str> {
-        let (is_stored, has_action) = (self.is_stored_in_cluster(), self.enable || self.disable);
+        let is_stored = self.is_stored_in_cluster();
+        let has_action = self.enable || self.disable;
         Some(match () {
             () if self.list && (has_action || is_stored) => "-list takes no action and no target",
             () if self.name.is_some() && (self.node.is_some() || self.service.is_some()) => {

@@ -43,7 +43,8 @@ pub(super) fn wait_until_healthy(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let (started, timeout) = (Instant::now(), flags.wait.timeout.unwrap_or(TIMEOUT_DEFAULT));
+    let started = Instant::now();
+    let timeout = flags.wait.timeout.unwrap_or(TIMEOUT_DEFAULT);
     let request = flags.with_target(ApiRequest::get(CONTEXT, REPORT_PATH));
     loop {
         let error = match client.fetch_json(&request).map(|it: DrainReport| it.is_healthy) {

@@ -140,7 +140,8 @@ pub(super) fn select_overdue_renewals(
 fn fetch_flapping_checks(client: &AgentClient) -> Option<impl Iterator<Item = Problem>> {
     let request = get("/v1/agent/history").with_param("since", Some("1h".to_owned()));
     let history: AgentHistory = client.try_fetch_json_within(&request, HISTORY_TIMEOUT)?;
-    let (kind, lines) = (ProblemKind::Flapping, history.summary.into_iter().filter(|it| it.flaps));
+    let kind = ProblemKind::Flapping;
+    let lines = history.summary.into_iter().filter(|it| it.flaps);
     Some(lines.map(move |it| Problem { kind, output: it.text, ..Problem::default() }))
 }
 

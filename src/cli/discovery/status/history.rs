@@ -42,7 +42,8 @@ fn render_history(history: &AgentHistory, all: bool) -> String {
     });
     let format_minute = |time: &str| timeline::shorten_time(time, 5..16);
     let row = |line: &HistoryLine| {
-        let (first, last) = (format_minute(&line.first), format_minute(&line.last));
+        let first = format_minute(&line.first);
+        let last = format_minute(&line.last);
         let end = if first.get(..5) == last.get(..5) { last.get(6..) } else { Some(&*last) };
         let end = if first == last { None } else { end.map(|end| format!(" to {end}")) };
         vec![first + &end.unwrap_or_default(), line.text.clone()]

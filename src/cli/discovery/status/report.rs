@@ -153,7 +153,8 @@ impl InstanceStatusReport {
 
     /// The default status is critical.
     fn from_lost(node: &str, LostInstance { id, cause, vanished_from, .. }: LostInstance) -> Self {
-        let (vanished, mut check) = (vanished_from.is_some(), HealthCheck::default());
+        let vanished = vanished_from.is_some();
+        let mut check = HealthCheck::default();
         let node = vanished_from.map_or_else(|| node.to_owned(), String::from);
         (check.node, check.service_id) = (node.clone(), id.clone());
         (check.cause, check.output) = (CheckCause::Failed, cause);
@@ -399,7 +400,8 @@ fn fails_open(reports: &[FailOpenReport], service: &str) -> bool {
 }
 
 fn to_failing_check(check: &HealthCheck) -> FailingCheck<'_> {
-    let (texts, is_node_check) = (check.texts(), check.service_id.is_empty());
+    let texts = check.texts();
+    let is_node_check = check.service_id.is_empty();
     FailingCheck { node: &check.node, texts, is_node_check, cause: check.cause, since: Now(0) }
 }
 

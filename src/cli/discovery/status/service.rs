@@ -21,8 +21,8 @@ pub(super) fn render_headline(service: &ServiceStatusReport, palette: Palette) -
         ServiceState::Maintenance => states().find(|it| *it != "passing"),
         _ => None,
     };
-    let (state, total) =
-        (palette.paint(state.unwrap_or(service.state.as_str())), service.instances.len());
+    let state = palette.paint(state.unwrap_or(service.state.as_str()));
+    let total = service.instances.len();
     let mut counts = BTreeMap::from_iter((0 < service.holds).then_some(("held", service.holds)));
     for caveat in service.instances.iter().filter_map(|it| it.caveat.as_ref()) {
         let srv_only = (caveat.kind == CaveatKind::SrvOnly).then_some("only in SRV answers");

@@ -249,7 +249,8 @@ fn render_status(
         }
     }
     let nodes = (1..=3).map(|number| {
-        let (name, address) = (format!("n{number}"), format!("10.0.0.{number}"));
+        let name = format!("n{number}");
+        let address = format!("10.0.0.{number}");
         let of_node = |all: &[Value]| all.iter().filter(|it| it["Node"] == name).cloned().collect::<Value>();
         json!({ "Node": name, "Address": address, "Services": of_node(&instances), "Checks": of_node(&checks) })
     });

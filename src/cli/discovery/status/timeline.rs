@@ -156,7 +156,8 @@ fn summarize(availability: &Availability, span: Duration) -> String {
     let Availability { service, down_seconds, unknown_seconds, periods, .. } = availability;
     let first = periods.first().filter(|it| it.state == AvailabilityState::Unknown);
     let early = if 1 < periods.len() { first.map_or(0.0, |it| it.seconds) } else { 0.0 };
-    let (gaps, span) = (unknown_seconds - early, span.as_secs_f64());
+    let gaps = unknown_seconds - early;
+    let span = span.as_secs_f64();
     let [down, recorded, span] = [*down_seconds, span - early, span].map(format_seconds);
     let known = periods.last().filter(|it| it.state != AvailabilityState::Unknown);
     let was_down = format!("{service} was down for {down} of {span}");

@@ -418,7 +418,8 @@ impl<'a> ResolutionTrace<'a> {
         else {
             return false;
         };
-        let (mut seen, mut tries_left) = (expected.clone(), REPEAT_ANSWERS_MAX);
+        let mut seen = expected.clone();
+        let mut tries_left = REPEAT_ANSWERS_MAX;
         while found.is_disjoint(&seen) && 0 < tries_left {
             let AddressLookupResult::Found(addresses) =
                 lookup::query_addresses(self.agent.address, &self.name)

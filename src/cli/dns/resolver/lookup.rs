@@ -239,7 +239,8 @@ impl OutsideProbe {
         options: &QueryOptions,
     ) -> Option<Message> {
         let query = encode_query(name, rtype, options).ok()?;
-        let (started, timeout) = (Instant::now(), self.time_left.get().max(OUTSIDE_QUERY_TIME_MIN));
+        let started = Instant::now();
+        let timeout = self.time_left.get().max(OUTSIDE_QUERY_TIME_MIN);
         let answer = dig::query_udp_with_timeouts(server, &query, &[timeout]);
         self.time_left.set(self.time_left.get().saturating_sub(started.elapsed()));
         Message::from_vec(&answer.ok()?).ok()
@@ -274,7 +275,8 @@ mod tests {
 
     #[test]
     fn silent_server_gets_one_attempt_and_uses_up_the_time_of_the_outside_probe() {
-        let (socket, probe) = (UdpSocket::bind("127.0.0.1:0").unwrap(), OutsideProbe::new());
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        let probe = OutsideProbe::new();
         assert_eq!(probe.resolve(socket.local_addr().unwrap()), None);
         assert!(probe.time_left.get() < OUTSIDE_QUERY_TIME_MIN);
         socket.set_nonblocking(true).unwrap();

@@ -19,7 +19,9 @@ pub(super) struct ResolvConf {
 
 impl ResolvConf {
     pub(super) fn parse(text: &str) -> Self {
-        let (mut servers, mut skipped, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        let mut servers = Vec::new();
+        let mut skipped = Vec::new();
+        let mut warnings = Vec::new();
         for (index, line) in text.split('\n').enumerate() {
             let trimmed = line.trim_start_matches(['\u{feff}', ' ', '\t']);
             let Some(rest) = trimmed.strip_prefix("nameserver") else { continue };

@@ -93,7 +93,8 @@ impl ResolverKind {
     /// Returns the port that `config` names for the agent's IP address, unless it also names the
     /// agent's current port.
     pub(super) fn find_stale_port(self, config: &str, agent: &AgentDns) -> Option<u16> {
-        let (ip, port) = (agent.address.ip(), agent.address.port());
+        let ip = agent.address.ip();
+        let port = agent.address.port();
         let prefix = match self {
             Self::SystemdResolved if ip.is_ipv6() => format!("[{ip}]:"),
             Self::SystemdResolved => format!("{ip}:"),
@@ -155,7 +156,8 @@ impl ResolverKind {
 
     /// Returns the configuration lines that forward the domain, as shown in the manual.
     pub(super) fn forwarding_config_lines(self, AgentDns { address, domain }: &AgentDns) -> String {
-        let (ip, port) = (address.ip(), address.port());
+        let ip = address.ip();
+        let port = address.port();
         match self {
             Self::SystemdResolved => format!("[Resolve]\nDNS={address}\nDomains=~{domain}"),
             Self::Dnsmasq => format!("server=/{domain}/{ip}#{port}"),
@@ -190,7 +192,8 @@ stub-zone:
     /// Returns the configuration that exempts the agent's domain from a resolver's DNSSEC
     /// validation.
     pub(super) fn dnssec_exemption_instructions(self, agent: &AgentDns) -> String {
-        let (domain, restart) = (&agent.domain, self.restart_hint());
+        let domain = &agent.domain;
+        let restart = self.restart_hint();
         match self {
             Self::SystemdResolved => format!(
                 "# Write into /etc/dnssec-trust-anchors.d/lictor.negative:\n{domain}\n{restart}"
@@ -206,7 +209,8 @@ stub-zone:
     /// Returns the configuration that exempts the agent's domain from a resolver's DNS rebinding
     /// protection, which drops private addresses. Returns `None` except for dnsmasq and unbound.
     pub(super) fn rebinding_exemption_instructions(self, agent: &AgentDns) -> Option<String> {
-        let (domain, restart) = (&agent.domain, self.restart_hint());
+        let domain = &agent.domain;
+        let restart = self.restart_hint();
         match self {
             Self::Dnsmasq => Some(format!(
                 "# Add to /etc/dnsmasq.d/lictor.conf:\nrebind-domain-ok=/{domain}/\n{restart}"

@@ -22,7 +22,8 @@ fn port_of_an_earlier_setup_is_stale() {
     let at = |address: &str| AgentDns { address: address.parse().unwrap(), domain: "lab".into() };
     for kind in ResolverKind::value_variants().iter().filter(|it| **it != ResolverKind::Direct) {
         for ip in ["127.0.0.1", "[::1]"] {
-            let (before, after) = (at(&format!("{ip}:8600")), at(&format!("{ip}:53")));
+            let before = at(&format!("{ip}:8600"));
+            let after = at(&format!("{ip}:53"));
             let config = kind.setup_instructions(&before);
             assert_eq!(kind.find_stale_port(&config, &before), None, "{config}");
             assert_eq!(kind.find_stale_port(&config, &after), Some(8600), "{config}");

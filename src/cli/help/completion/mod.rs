@@ -63,7 +63,8 @@ pub(crate) fn run(
 /// Returns the completion candidates as `[name, description]` pairs.
 fn find_completion_candidates(words: &[String], tree: &clap::Command) -> Vec<[String; 2]> {
     let Some((prefix, before)) = words.split_last() else { return complete_subcommands(tree, "") };
-    let (mut command, mut before) = (tree, before.iter());
+    let mut command = tree;
+    let mut before = before.iter();
     while command.has_subcommands() {
         let next = before.as_slice().first().unwrap_or(prefix);
         if next.starts_with('-') && runs_without_subcommand(command) {

@@ -65,7 +65,8 @@ fn connection_page_lists_every_flag() {
     let flags: Vec<_> = reload.get_arguments().filter(is_connection_flag).collect();
     assert_eq!(flags.len(), 10);
     for flag in flags {
-        let (name, help) = (flag.get_long().unwrap_or_default(), flag.get_help().expect("a help"));
+        let name = flag.get_long().unwrap_or_default();
+        let help = flag.get_help().expect("a help");
         let rows = page.lines().filter(|line| line.starts_with(&format!("| `-{name}")));
         let row = rows.map(str::to_owned).collect::<String>();
         let help = help.to_string();
@@ -84,7 +85,8 @@ fn lint_pages(files: &BTreeSet<String>, pages: &[(&str, &str)], readme: &str) ->
             errors.push(format!("manual/{topic}.md: the first line is not a `# ` title"));
         }
         for (index, line) in page.lines().enumerate() {
-            let (number, length) = (index + 1, line.chars().count());
+            let number = index + 1;
+            let length = line.chars().count();
             let is_text = !line.starts_with(['|', ' ']);
             let length_max = if is_text { LINE_CHARACTERS_MAX } else { ROW_CHARACTERS_MAX };
             if length_max < length {

@@ -43,7 +43,8 @@ fn write_grants(text: &mut String, grants: &Grants, policies: &[Policy], indent:
         write_rules(text, policy.map_or("", |it| &it.rules), &inner);
     }
     for service in write_heading(text, &grants.service_identities, indent, "Service Identities") {
-        let (name, datacenters) = (&service.service_name, format_scope(&service.datacenters));
+        let name = &service.service_name;
+        let datacenters = format_scope(&service.datacenters);
         let _ = writeln!(text, "{inner}Name: {name} (Datacenters: {datacenters})");
         write_synthetic_policy(text, PolicyTemplate::Service, name, &inner);
     }
@@ -52,7 +53,8 @@ fn write_grants(text: &mut String, grants: &Grants, policies: &[Policy], indent:
         write_synthetic_policy(text, PolicyTemplate::Node, &node.node_name, &inner);
     }
     for policy in write_heading(text, &grants.templated_policies, indent, "Templated Policies") {
-        let (template, name) = (&policy.template_name, policy.name_variable());
+        let template = &policy.template_name;
+        let name = policy.name_variable();
         let _ = writeln!(text, "{inner}{template}");
         if let Some(name) = name {
             let _ = writeln!(text, "{inner}\tName: {name}");

@@ -208,7 +208,8 @@ pub(super) fn parse_service_identities(values: &[String]) -> Vec<ServiceIdentity
 pub(super) fn parse_node_identities(values: &[String]) -> Vec<NodeIdentity> {
     let identities = values.iter().map(|text| {
         let (name, datacenter) = text.split_once(':').unwrap_or((text.as_str(), ""));
-        let (node_name, datacenter) = (name.to_owned(), datacenter.to_owned());
+        let node_name = name.to_owned();
+        let datacenter = datacenter.to_owned();
         NodeIdentity { node_name, datacenter, ..NodeIdentity::default() }
     });
     identities.collect()

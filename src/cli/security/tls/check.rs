@@ -66,7 +66,8 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
 /// Returns the TLS files to use, and the name to expect in a server's certificate.
 fn load_tls_settings(flags: &Flags) -> Result<(TlsFiles, Option<String>), CliError> {
     let paths: Vec<PathBuf> = flags.config_file.iter().chain(&flags.config_dir).cloned().collect();
-    let (mut files, mut name) = (TlsFiles::default(), None);
+    let mut files = TlsFiles::default();
+    let mut name = None;
     if !paths.is_empty() {
         let sources = ConfigSources { paths, ..ConfigSources::default() };
         let config = lictor_config::validate(&sources).map_err(CliError::Config)?.loaded.config;

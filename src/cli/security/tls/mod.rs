@@ -151,7 +151,8 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), CliE
         }
     };
     let [ca, key] = ca_file_paths(&flags.domain);
-    let (ca, key) = (flags.ca.clone().unwrap_or(ca), flags.key.clone().unwrap_or(key));
+    let ca = flags.ca.clone().unwrap_or(ca);
+    let key = flags.key.clone().unwrap_or(key);
     let authority = CertificateAuthority::read(&ca, &key).map_err(|error| match error {
         TlsError::File(error) if error.kind() == std::io::ErrorKind::NotFound => {
             CliError::with_hint(
@@ -161,7 +162,8 @@ fn create_certificate(flags: &CertFlags, output: &mut Output) -> Result<(), CliE
         }
         error => tls_to_cli_error(error),
     })?;
-    let (dc, domain) = (&flags.dc, &flags.domain);
+    let dc = &flags.dc;
+    let domain = &flags.domain;
     let mut names = vec![format!("{role}.{dc}.{domain}")];
     names.extend(flags.node.iter().map(|node| format!("{node}.server.{dc}.{domain}")));
     names.extend(flags.additional_dnsname.iter().cloned());

@@ -17,8 +17,8 @@ fn median_relative_error(count: u8, rtt: impl Fn(u8, u8) -> f64, noise: f64) -> 
             let secs = rtt(agent, other) * (1.0 + noise * rng.f64());
             // Simulate occasional latency spikes from a busy host.
             let secs = if 0.0 < noise && rng.u8(..50) == 0 { secs * 20.0 } else { secs };
-            let (remote, round_trip) =
-                (agents[usize::from(other)].coordinate(), Duration::from_secs_f64(secs));
+            let remote = agents[usize::from(other)].coordinate();
+            let round_trip = Duration::from_secs_f64(secs);
             assert!(agents[usize::from(agent)].try_apply_rtt_sample(
                 &name(other),
                 &remote,

@@ -117,7 +117,8 @@ impl Membership {
     pub(super) fn check_for_duplicate_node_id(&mut self, name: &NodeName) {
         let Some(entry) = self.roster.get(name).filter(|entry| entry.is_active()) else { return };
         if let (Some(swim), Some(tags)) = (&entry.swim, &entry.tags) {
-            let (identity, tags) = (swim.id().clone(), tags.clone());
+            let identity = swim.id().clone();
+            let tags = tags.clone();
             self.detect_node_id_conflict(&identity, &tags);
         }
     }
@@ -249,7 +250,8 @@ impl Membership {
         }
         let filter = MemberFilter::One(rival.name.clone());
         let mut start_exchange = |to, purpose| {
-            let (filter, records) = (filter.clone(), Vec::new());
+            let filter = filter.clone();
+            let records = Vec::new();
             self.outbox.actions.push(GossipAction::Exchange { to, filter, records, purpose });
         };
         for witness in witnesses {
@@ -303,7 +305,8 @@ impl Membership {
     fn confirm_and_log_conflict(&mut self) {
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         if !std::mem::replace(&mut conflict.is_confirmed, true) {
-            let (kind, other) = (conflict.kind.clone(), Claimant::from_identity(&conflict.rival));
+            let kind = conflict.kind.clone();
+            let other = Claimant::from_identity(&conflict.rival);
             self.report_conflict(kind, other, true);
         }
     }
@@ -344,7 +347,8 @@ impl Membership {
     /// ID. If this agent took them over while that agent was gone, it withdraws from the pool
     /// again. If the sender is a newcomer with this agent's name, only logs a warning.
     pub(super) fn detect_conflict_with_sender(&mut self, other: &MemberIdentity) {
-        let (local, claimant) = (self.swim.identity(), Claimant::from_identity(other));
+        let local = self.swim.identity();
+        let claimant = Claimant::from_identity(other);
         let has_same_name = other.name == local.name && other.address != local.address;
         if !matches!(self.local.state, LocalMemberState::Active) {
             return;

@@ -311,8 +311,8 @@ impl Membership {
     /// differ.
     pub(super) fn sync_with_random_member(&mut self) {
         if let Some(to) = self.rng.choice(self.addresses_with_status(MemberStatus::Alive)) {
-            let (filter, purpose) =
-                (MemberFilter::Changes(self.member_list_checksum()), ExchangePurpose::Sync);
+            let filter = MemberFilter::Changes(self.member_list_checksum());
+            let purpose = ExchangePurpose::Sync;
             let records = self.local_record().into_iter().collect();
             self.outbox.actions.push(GossipAction::Exchange { to, filter, records, purpose });
         }

@@ -385,7 +385,8 @@ impl Membership {
         dst: MemberIdentity,
         message: Message<MemberIdentity>,
     ) -> Option<Vec<u8>> {
-        let (src, src_incarnation) = (self.swim.identity().clone(), self.local_incarnation());
+        let src = self.swim.identity().clone();
+        let src_incarnation = self.local_incarnation();
         let mut bytes = Vec::new();
         SwimCodec.encode_header(&Header { src, src_incarnation, dst, message }, &mut bytes).ok()?;
         Some(self.outbox.datacenter_hash().build_datagram(&bytes))
@@ -405,7 +406,8 @@ impl Membership {
         }
         let src_incarnation = self.local_incarnation();
         for member in members {
-            let (src, dst) = (self.swim.identity().clone(), member.clone());
+            let src = self.swim.identity().clone();
+            let dst = member.clone();
             let header = Header { src, src_incarnation, dst, message: message.clone() };
             let mut bytes = Vec::new();
             let written = SwimCodec.encode_header(&header, &mut bytes).and_then(|()| {

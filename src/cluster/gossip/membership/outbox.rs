@@ -125,8 +125,8 @@ impl Runtime<MemberIdentity> for SwimOutbox {
     fn send_to(&mut self, to: MemberIdentity, message: &[u8]) {
         let mut updates = message;
         let Ok(header) = SwimCodec.decode_header(&mut updates) else { return };
-        let (is_affordable, header_bytes) =
-            (self.can_afford(Urgency::Normal), message.len() - updates.len());
+        let is_affordable = self.can_afford(Urgency::Normal);
+        let header_bytes = message.len() - updates.len();
         match header.message {
             // foca gossips whenever it hears a suspicion of this agent, even a refuted one.
             Message::Gossip if !is_affordable => return,

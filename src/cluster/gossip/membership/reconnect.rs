@@ -27,7 +27,7 @@ pub(super) fn choose_reconnect_target(
 pub(super) fn disagrees_on_member_death(roster: &MemberRoster, record: &MemberRecord) -> bool {
     let entry = roster.get(&record.identity.name);
     let Some(member) = entry.and_then(|entry| entry.swim.as_ref()) else { return false };
-    let (is_dead_here, is_dead_there) =
-        (member.state() == State::Down, record.state == State::Down);
+    let is_dead_here = member.state() == State::Down;
+    let is_dead_there = record.state == State::Down;
     *member.id() == record.identity && is_dead_here != is_dead_there && record.left.is_none()
 }

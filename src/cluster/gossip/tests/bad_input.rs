@@ -117,7 +117,8 @@ async fn newcomer_with_duplicate_name_stays_out() {
     let agents = start_joined_pair().await;
     let [a, old] = &agents;
     let new = start_agent("b", "dc1").await;
-    let (newer, older) = (new.address, old.address);
+    let newer = new.address;
+    let older = old.address;
     let outcome = new.pool.join(&[a.address]).await;
     assert_eq!(
         outcome.errors.iter().map(ToString::to_string).collect::<Vec<_>>(),
@@ -146,7 +147,8 @@ async fn newcomer_with_duplicate_node_id_stays_out() {
     let start = async |name| start_agent_on(name, "dc1", bind_sockets().await, None, Some(id));
     let [old, new] = [start("a").await, start("b").await];
     assert_eq!(new.pool.join(&[old.address]).await.joined, []);
-    let (newer, older) = (new.address, old.address);
+    let newer = new.address;
+    let older = old.address;
     log.expect_line(&format!(
         "ERROR the agent `a` at {older} has the same node id {id} as this agent at {newer}, \
              which stays out of the pool until the other agent is gone. To run both, start this \

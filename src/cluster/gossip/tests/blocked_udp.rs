@@ -294,10 +294,8 @@ fn connections_to_silent_members_are_bounded() {
 
 #[tokio::test]
 async fn frame_with_too_many_or_too_long_datagrams_is_rejected() {
-    let (keyring, sender) = (
-        Keyring::default(),
-        converged_pool(1, 1).with_membership(0, |it, _| it.identity().clone()),
-    );
+    let keyring = Keyring::default();
+    let sender = converged_pool(1, 1).with_membership(0, |it, _| it.identity().clone());
     for (count, length, is_valid) in [(4, 1_400, true), (5, 1, false), (1, 1_401, false)] {
         let datagrams = Some(vec![vec![0; length].into(); count]);
         let frame =

@@ -37,7 +37,8 @@ fn time_to_propagate(
     member: usize,
     is_updated: impl Fn(&MemberRecord) -> bool,
 ) -> Duration {
-    let (step, started) = (Duration::from_millis(100), network.now);
+    let step = Duration::from_millis(100);
+    let started = network.now;
     let filter = MemberFilter::One(network.agents[member].name.clone());
     let mut pending: Vec<usize> = (0..network.agents.len()).filter(|n| *n != member).collect();
     while !pending.is_empty() {

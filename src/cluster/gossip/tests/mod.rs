@@ -92,7 +92,8 @@ fn acknowledged_leave_is_visible_to_all_members() {
 #[test]
 fn changed_tags_reach_the_servers_before_the_next_gossip_round() {
     let mut network = converged_pool(0, 7);
-    let (name, tags) = (network.agents[1].name.clone(), MemberTags::from_iter([("role", "node")]));
+    let name = network.agents[1].name.clone();
+    let tags = MemberTags::from_iter([("role", "node")]);
     network.run_for(Duration::from_secs(5));
     network.with_membership(1, |membership, now| membership.set_tags(tags.clone(), now));
     network.run_for(Duration::from_millis(10));

@@ -180,9 +180,10 @@ impl GossipNetwork {
     pub(super) fn add_agent(&mut self, name: &str, host: usize) -> usize {
         let host = u32::try_from(host).unwrap();
         let ip = IpAddr::V4(Ipv4Addr::from_bits(0x0a00_0001 + host));
-        let (name, address) = (NodeName::new(name).unwrap(), SocketAddr::new(ip, 8301));
-        let (membership, coordinate_tracker) =
-            (self.new_membership(&name, address), self.new_coordinate_tracker());
+        let name = NodeName::new(name).unwrap();
+        let address = SocketAddr::new(ip, 8301);
+        let membership = self.new_membership(&name, address);
+        let coordinate_tracker = self.new_coordinate_tracker();
         self.agents.push(VirtualAgent {
             name,
             address,
@@ -239,7 +240,8 @@ impl GossipNetwork {
 
     /// Restarts an agent as a new process, with the members that the previous process saved.
     pub(super) fn restart(&mut self, agent: usize) {
-        let (name, address) = (self.agents[agent].name.clone(), self.agents[agent].address);
+        let name = self.agents[agent].name.clone();
+        let address = self.agents[agent].address;
         self.agents[agent].membership = self.new_membership(&name, address);
         self.agents[agent].state = ProcessState::Running;
         self.agents[agent].inbox.clear();

@@ -45,7 +45,8 @@ pub(super) fn start_agent_on(
 }
 
 fn start_with_options(options: &PoolOptions, (udp, tcp): (UdpSocket, TcpListener)) -> SocketAgent {
-    let (address, stop) = (udp.local_addr().unwrap(), CancellationToken::new());
+    let address = udp.local_addr().unwrap();
+    let stop = CancellationToken::new();
     let pool = GossipPool::start(options, PoolSockets::new(udp, tcp), stop.clone()).unwrap();
     SocketAgent { pool, address, stop }
 }
@@ -202,7 +203,8 @@ async fn restarted_agent_rejoins_unless_it_left() {
 
 #[tokio::test]
 async fn agent_outside_allowed_networks_cannot_join() {
-    let (sockets, b) = (bind_sockets().await, start_agent("b", "dc1").await);
+    let sockets = bind_sockets().await;
+    let b = start_agent("b", "dc1").await;
     let options = pool_options("a", "dc1", sockets.0.local_addr().unwrap(), None);
     let allowed = vec!["10.0.0.0/8".parse().unwrap()];
     let a = start_with_options(&PoolOptions { allowed_networks: allowed, ..options }, sockets);
@@ -218,8 +220,8 @@ async fn join_requires_matching_key() {
         [start_encrypted_agent("a", key, true).await, start_encrypted_agent("b", key, true).await];
     let outcome = b.pool.join(&[a.address]).await;
     assert_eq!(outcome.joined, [NodeName::new("a").unwrap()], "{:?}", outcome.errors);
-    let (plain, other) =
-        (start_agent("c", "dc1").await, start_encrypted_agent("d", [2; 16], true).await);
+    let plain = start_agent("c", "dc1").await;
+    let other = start_encrypted_agent("d", [2; 16], true).await;
     for outsider in [&plain, &other] {
         for (from, to) in [(outsider, &a), (&a, outsider)] {
             let outcome = from.pool.join(&[to.address]).await;

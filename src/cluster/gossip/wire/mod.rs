@@ -85,8 +85,9 @@ pub(in crate::gossip) struct VersionedTags {
 impl MemberRecord {
     /// Creates a record that contains only the SWIM state.
     pub(in crate::gossip) fn new(member: &foca::Member<MemberIdentity>) -> Self {
-        let (identity, incarnation, state) =
-            (member.id().clone(), member.incarnation(), member.state());
+        let identity = member.id().clone();
+        let incarnation = member.incarnation();
+        let state = member.state();
         Self {
             identity,
             incarnation,

@@ -317,8 +317,8 @@ impl Inquiry {
     ) -> Option<NodeLiveness> {
         let is_recent = |time: Option<Now>| time.is_some_and(|time| now.since(time) < timeout);
         let is_leader = self.node.role == NodeRole::Leader;
-        let (has_answered, has_called) =
-            (is_leader || is_recent(self.answered_at), is_recent(self.called_at));
+        let has_answered = is_leader || is_recent(self.answered_at);
+        let has_called = is_recent(self.called_at);
         let is_connected = is_leader || has_called || (has_answered && may_miss_calls);
         self.connected_since = if is_connected { self.connected_since.or(Some(now)) } else { None };
         if !self.node.is_accused() && !self.node.is_marked_failed {

@@ -136,7 +136,8 @@ impl NodeSources<'_> {
 
     /// The catalog has no gossip ports, so this assumes that the agent uses the leader's.
     fn observe_absent_agent(&self, name: &NodeName) -> Option<ObservedNode> {
-        let (entry, port) = (self.view.node(name.folded())?, self.members.first()?.port);
+        let entry = self.view.node(name.folded())?;
+        let port = self.members.first()?.port;
         let gossip_address = entry.node.address.ip().map(|ip| SocketAddr::new(ip, port));
         let peer = self.peers.iter().find(|peer| peer.node == *name);
         if port == 0 && peer.is_some() {

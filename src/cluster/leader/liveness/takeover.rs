@@ -67,7 +67,8 @@ impl TakeoverTimers {
         departures: Vec<Departure>,
         is_isolated: bool,
     ) -> Vec<FailoverAction> {
-        let (previous, mut takeovers) = (std::mem::take(&mut self.departed), Vec::new());
+        let previous = std::mem::take(&mut self.departed);
+        let mut takeovers = Vec::new();
         for Departure { key, is_absent, standbys } in departures {
             let wait =
                 if is_absent || is_isolated { PRIMARY_RETURN_TIME } else { PRIMARY_FAILURE_TIME };

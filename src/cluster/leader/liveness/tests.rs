@@ -32,7 +32,8 @@ impl Site {
             };
             TestAgent { node, ping: PingOutcome::Answered, is_calling: true }
         };
-        let (judge, agents) = (LivenessJudge::new(TIMEOUTS), (0..clients).map(agent).collect());
+        let judge = LivenessJudge::new(TIMEOUTS);
+        let agents = (0..clients).map(agent).collect();
         let mut site = Self {
             judge,
             now: Now(0),

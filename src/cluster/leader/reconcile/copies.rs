@@ -27,7 +27,8 @@ pub fn plan_marking_imports_stale(view: &View, now: Now) -> Option<(Now, Vec<Com
     let output = format!("{IMPORTED_CHECK_OUTPUT}, not updated since {updated}");
     let checks = view.nodes().filter_map(|entry| entry.checks.get(IMPORTED_CHECK_ID));
     let commands = checks.filter(|check| check.output != output).filter_map(|check| {
-        let (id, name) = (check.id.clone(), check.name.clone());
+        let id = check.id.clone();
+        let name = check.name.clone();
         Some(build_register_check_command(
             &check.node,
             CheckRegistration { id, name, ..build_serf_health_check(check.status, &output).ok()? },

@@ -145,8 +145,8 @@ fn reconcile_alive_member(member: &Member, entry: Option<&NodeEntry>, commands: 
         // leader and the agent would keep overwriting each other.
         (Some(_), Some(before)) if !before.is_leader_managed() => true,
         (Some(service), Some(before)) => {
-            let (create_revision, modify_revision) =
-                (before.create_revision, before.modify_revision);
+            let create_revision = before.create_revision;
+            let modify_revision = before.modify_revision;
             Service { create_revision, modify_revision, ..service.clone() } == **before
         }
     };

@@ -113,7 +113,8 @@ fn format_command(command: &Command) -> String {
                 node_info.as_ref().map(|m| format!(" machine {:?} {}", m.id, m.address));
             let service = service.as_ref().map(|s| format!(" {}:{} {:?}", s.name, s.port, s.meta));
             let checks: Vec<_> = checks.iter().map(|c| format!(" {} {}", c.id, c.status)).collect();
-            let (node_info, service) = (node_info.unwrap_or_default(), service.unwrap_or_default());
+            let node_info = node_info.unwrap_or_default();
+            let service = service.unwrap_or_default();
             format!("register {node}{node_info}{service}{}", checks.concat())
         }
         Command::Deregister(Deregistration { node, target }) => match target {
@@ -177,8 +178,8 @@ fn agent_registered_node_attributes_are_preserved() {
 #[test]
 fn concurrent_agent_registration_is_not_overwritten() {
     let mut catalog = Catalog::default();
-    let (members, datacenter) =
-        ([client_member("c", MemberStatus::Alive)], Datacenter::new("dc1").unwrap());
+    let members = [client_member("c", MemberStatus::Alive)];
+    let datacenter = Datacenter::new("dc1").unwrap();
     let late = reconcile(&View::new(catalog.clone()), &members, &datacenter);
     register_node(&mut catalog, "c", "c", &[]);
     apply_all(&mut catalog, &late);
@@ -225,10 +226,12 @@ fn member_that_left_is_removed() {
 
 #[test]
 fn health_changes_only_with_a_verdict() {
-    let (mut catalog, datacenter) = (Catalog::default(), Datacenter::new("dc1").unwrap());
+    let mut catalog = Catalog::default();
+    let datacenter = Datacenter::new("dc1").unwrap();
     register_node(&mut catalog, "c", "c", &["serfHealth"]);
     for status in [MemberStatus::Failed, MemberStatus::Alive] {
-        let (view, members) = (View::new(catalog.clone()), [client_member("c", status)]);
+        let view = View::new(catalog.clone());
+        let members = [client_member("c", status)];
         assert_eq!(super::reconcile(&view, &members, &Verdicts::new(), &datacenter), []);
         apply_all(&mut catalog, &reconcile(&view, &members, &datacenter));
         assert_eq!(catalog.node("c").unwrap().is_marked_failed(), status == MemberStatus::Failed);
@@ -325,7 +328,8 @@ fn only_agentless_nodes_are_reaped_after_restore_grace() {
     let commands = reconcile(&View::new(saved.clone()), &members, &datacenter);
     apply_all(&mut saved, &commands);
     register_node(&mut saved, "external", "", &["ping"]);
-    let (restored, grace) = (Now(1_797_971_206_000), 8 * RESTORED_NODE_GRACE);
+    let restored = Now(1_797_971_206_000);
+    let grace = 8 * RESTORED_NODE_GRACE;
     let mut catalog = restore_catalog(&saved, restored, Some(grace));
     let mut nodes_at = |now, members: &[Member]| {
         let view = View::new(catalog.clone());
@@ -346,7 +350,8 @@ fn only_agentless_nodes_are_reaped_after_restore_grace() {
 
 /// Returns a new catalog restored from a snapshot of `saved`.
 fn restore_catalog(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalog {
-    let (restore, bytes) = ("r".to_owned(), backup::encode(saved).into());
+    let restore = "r".to_owned();
+    let bytes = backup::encode(saved).into();
     let mut catalog = Catalog::default();
     for command in [
         Command::StagePart(StageRestorePart { restore: restore.clone(), number: 0, bytes }),

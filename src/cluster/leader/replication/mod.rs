@@ -38,7 +38,9 @@ pub fn plan_global_token_cleanup(view: &View, initial: Option<&TokenSecret>) -> 
 /// datacenter are left alone.
 #[must_use]
 pub fn plan_acl_replication(view: &View, primary: &PrimaryAcls) -> Vec<Command> {
-    let (mut commands, mut policies, mut roles) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+    let mut commands = Vec::new();
+    let mut policies = BTreeSet::new();
+    let mut roles = BTreeSet::new();
     for row in &primary.rows {
         match row {
             ReplicatedAcl::Policy(policy) => {

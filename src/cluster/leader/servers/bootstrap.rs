@@ -37,7 +37,8 @@ pub fn check_bootstrap_readiness(
     let is_alive = |member: &&Member| {
         member.status == MemberStatus::Alive && is_in_datacenter(member, datacenter)
     };
-    let (mut peers, mut others) = (Vec::new(), Vec::new());
+    let mut peers = Vec::new();
+    let mut others = Vec::new();
     for member in members.iter().filter(is_alive) {
         let Some(server) = parse_server_tags(member) else { continue };
         if member.tags.is_bootstrap() || server.cluster_id().is_some() {

@@ -114,7 +114,8 @@ impl AutopilotPlanner {
         cluster: &ClusterStatus,
         settings: &AutopilotConfig,
     ) -> Option<PeerChange> {
-        let (all, failed) = (cluster.peers.len(), self.failed_since.len());
+        let all = cluster.peers.len();
+        let failed = self.failed_since.len();
         let is_minority = failed < all / 2;
         let meets_min_quorum =
             settings.min_quorum <= u64::try_from(all - failed).unwrap_or(u64::MAX);
@@ -207,7 +208,8 @@ fn plan_server_addition<'a>(
     let mut alive = servers.filter(|server| server.status == MemberStatus::Alive);
     let server = alive.find(|server| {
         !cluster.peers.iter().any(|peer| {
-            let (current, advertised) = (peer, &server.peer);
+            let current = peer;
+            let advertised = &server.peer;
             current.id == advertised.id
                 && current.node == advertised.node
                 && current.address == advertised.address

@@ -59,7 +59,8 @@ fn check_peer_changes(
     seconds: &[u64],
     expected: &[Option<PeerChange>],
 ) {
-    let (local, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
+    let local = NodeName::new("n1").unwrap();
+    let dc = Datacenter::new("dc1").unwrap();
     let mut planner = AutopilotPlanner::default();
     let changes = seconds.iter().map(|second| {
         planner.plan_next_membership_change(
@@ -137,7 +138,8 @@ fn former_name_does_not_affect_a_renamed_server() {
 
 #[test]
 fn refusing_server_is_retried_without_blocking_others() {
-    let (local, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
+    let local = NodeName::new("n1").unwrap();
+    let dc = Datacenter::new("dc1").unwrap();
     let members =
         [server_member(1, ALIVE, &[]), server_member(2, ALIVE, &[]), server_member(3, ALIVE, &[])];
     let grown = cluster_status(&[1], &[3]);
@@ -207,11 +209,12 @@ fn failed_servers_are_removed_while_fewer_than_half_failed() {
 fn dead_server_cleanup_respects_min_quorum() {
     let members: Vec<Member> =
         (1..=5).map(|id| server_member(id, if id == 5 { FAILED } else { ALIVE }, &[])).collect();
-    let (local, dc) = (NodeName::new("n1").unwrap(), Datacenter::new("dc1").unwrap());
+    let local = NodeName::new("n1").unwrap();
+    let dc = Datacenter::new("dc1").unwrap();
     for (min_quorum, expected) in [(4, Some(PeerChange::Remove(5))), (5, None)] {
         let settings = AutopilotConfig { min_quorum, ..AutopilotConfig::default() };
-        let (mut planner, cluster) =
-            (AutopilotPlanner::default(), cluster_status(&[1, 2, 3, 4, 5], &[]));
+        let mut planner = AutopilotPlanner::default();
+        let cluster = cluster_status(&[1, 2, 3, 4, 5], &[]);
         let mut poll = |now| {
             planner.plan_next_membership_change(
                 Now(now),
@@ -368,8 +371,8 @@ fn client_agent_restarted_in_another_pool_rebinds() {
 
 #[test]
 fn cluster_is_missing_only_if_it_may_return() {
-    let (old, left) =
-        (server_member(1, FAILED, &[]), server_member(1, MemberStatus::Left, &["cluster=1"]));
+    let old = server_member(1, FAILED, &[]);
+    let left = server_member(1, MemberStatus::Left, &["cluster=1"]);
     let failed = server_member(1, FAILED, &["cluster=1"]);
     for (local, members, is_missing) in [
         (None, vec![failed.clone()], true),

@@ -29,7 +29,9 @@ fn catalog_with_node() -> Catalog {
         meta: BTreeMap::new(),
         locality: None,
     };
-    let (machine, service, checks) = (Some(machine), None, Vec::new());
+    let machine = Some(machine);
+    let service = None;
+    let checks = Vec::new();
     let registration = Registration { node: node_name(), node_info: machine, service, checks };
     apply_command(&mut catalog, &Command::Register(Box::new(registration)));
     catalog
@@ -88,7 +90,8 @@ fn session_id(number: u128) -> SessionId {
 
 #[test]
 fn session_expires_after_twice_its_ttl_if_it_has_one() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    let mut timers = SessionTimers::default();
+    let mut catalog = catalog_with_node();
     create_session(&mut catalog, 1, "10s");
     create_session(&mut catalog, 2, "1m");
     create_session(&mut catalog, 3, "");
@@ -100,7 +103,8 @@ fn session_expires_after_twice_its_ttl_if_it_has_one() {
 
 #[test]
 fn renewal_extends_session() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    let mut timers = SessionTimers::default();
+    let mut catalog = catalog_with_node();
     create_session(&mut catalog, 1, "10s");
     create_session(&mut catalog, 2, "10s");
     let renew = |second: u64| (second <= 95 && second.is_multiple_of(19)).then_some(1);
@@ -110,7 +114,8 @@ fn renewal_extends_session() {
 
 #[test]
 fn renewal_at_deadline_is_accepted() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    let mut timers = SessionTimers::default();
+    let mut catalog = catalog_with_node();
     create_session(&mut catalog, 1, "10s");
     let renew = |second: u64| (second == 20).then_some(1);
     let expired = run_timers(&mut timers, &mut catalog, 0..100, renew, true);
@@ -132,7 +137,8 @@ fn new_leader_restarts_all_timers() {
 
 #[test]
 fn unapplied_expiry_is_proposed_again() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    let mut timers = SessionTimers::default();
+    let mut catalog = catalog_with_node();
     create_session(&mut catalog, 1, "10s");
     let expired = run_timers(&mut timers, &mut catalog, 0..45, never_renew, false);
     assert_eq!(expired, [(20, session_id(1)), (30, session_id(1)), (40, session_id(1))]);
@@ -145,7 +151,8 @@ fn unapplied_expiry_is_proposed_again() {
 
 #[test]
 fn renewal_of_unknown_session_is_ignored() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    let mut timers = SessionTimers::default();
+    let mut catalog = catalog_with_node();
     let renew = |second: u64| Some(u128::from(second));
     assert_eq!(run_timers(&mut timers, &mut catalog, 0..10, renew, true), []);
     assert_eq!(timers.count(), 0);
@@ -153,7 +160,8 @@ fn renewal_of_unknown_session_is_ignored() {
 
 #[test]
 fn next_deadline_is_earliest_expiry() {
-    let (mut timers, mut catalog) = (SessionTimers::default(), catalog_with_node());
+    let mut timers = SessionTimers::default();
+    let mut catalog = catalog_with_node();
     assert_eq!(timers.next_deadline(), None);
     create_session(&mut catalog, 1, "1m");
     create_session(&mut catalog, 2, "1500ms");

@@ -13,7 +13,8 @@ fn apply_command(catalog: &mut Catalog, command: &Command) {
 }
 
 fn set_key(catalog: &mut Catalog, key: &str) {
-    let (key, value) = (KvKey::new(key).unwrap(), Bytes::new());
+    let key = KvKey::new(key).unwrap();
+    let value = Bytes::new();
     apply_command(catalog, &Command::KvSet(KvSet { key, value, flags: 1, cas: None }));
 }
 
@@ -47,7 +48,8 @@ fn check_reaping(
 
 #[test]
 fn tombstone_is_reaped_after_15_minutes() {
-    let (mut reaper, mut catalog) = (TombstoneReaper::default(), Catalog::default());
+    let mut reaper = TombstoneReaper::default();
+    let mut catalog = Catalog::default();
     set_key(&mut catalog, "a");
     check_reaping(&mut reaper, &mut catalog, (0, 60), &[]);
     delete_key(&mut catalog, "a");
@@ -59,7 +61,8 @@ fn tombstone_is_reaped_after_15_minutes() {
 
 #[test]
 fn reap_is_proposed_once_per_tombstone() {
-    let (mut reaper, mut catalog) = (TombstoneReaper::default(), Catalog::default());
+    let mut reaper = TombstoneReaper::default();
+    let mut catalog = Catalog::default();
     for key in ["a", "b"] {
         set_key(&mut catalog, key);
     }
@@ -71,7 +74,8 @@ fn reap_is_proposed_once_per_tombstone() {
 
 #[test]
 fn frequent_polls_do_not_shorten_tombstone_ttl() {
-    let (mut reaper, mut catalog) = (TombstoneReaper::default(), Catalog::default());
+    let mut reaper = TombstoneReaper::default();
+    let mut catalog = Catalog::default();
     set_key(&mut catalog, "a");
     delete_key(&mut catalog, "a");
     for now in 0..15 * 60 {

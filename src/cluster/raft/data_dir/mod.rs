@@ -86,7 +86,8 @@ impl DataDir {
     pub(in crate::raft) fn quarantine_corrupt_catalog(
         &self,
     ) -> Result<&'static str, RaftNodeError> {
-        let (path, quarantine) = (self.catalog_database_path(), self.path.join("state.damaged"));
+        let path = self.catalog_database_path();
+        let quarantine = self.path.join("state.damaged");
         dir_swap::move_dir_aside(&path, &quarantine)?;
         Ok(if quarantine.exists() { "`state.damaged`" } else { "the overlay's lower layer" })
     }
@@ -126,7 +127,9 @@ impl DataDir {
         // After a crash between a log write and the update of the watermark file, the log is ahead
         // of that file. openraft treats the whole log as acknowledged, so record its end in the
         // watermark file, which lets a later startup detect lost entries.
-        let (last, vote, purged) = (extent.last, meta.vote, meta.purged);
+        let last = extent.last;
+        let vote = meta.vote;
+        let purged = meta.purged;
         let found = DurableMarks { node_id, last, vote, purged, committed };
         if found != marks {
             watermark.write(found)?;

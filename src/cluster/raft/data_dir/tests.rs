@@ -224,7 +224,8 @@ fn vote_older_than_watermark_is_rejected() {
         verify_log_against_watermark(&marks, &meta, &LogExtent::default())
             .map_err(|error| error.to_string())
     };
-    let (older, newer) = (Vote::new(1, 1), Vote::new_committed(2, 1));
+    let older = Vote::new(1, 1);
+    let newer = Vote::new_committed(2, 1);
     assert_eq!(result(None, None), Ok(()));
     assert_eq!(result(Some(older), Some(newer)), Ok(()));
     assert_eq!(result(Some(newer), Some(newer)), Ok(()));

@@ -234,7 +234,8 @@ async fn replication_batch_is_limited_by_size() {
     let mut log = LogStore::in_memory();
     let (flushed, _written) = TypeConfig::oneshot();
     let large = |index| {
-        let (key, value) = (KvKey::new("a").unwrap(), vec![7_u8; RAFT_APPEND_BYTES_MAX / 3].into());
+        let key = KvKey::new("a").unwrap();
+        let value = vec![7_u8; RAFT_APPEND_BYTES_MAX / 3].into();
         let set = Command::KvSet(KvSet { key, value, flags: 0, cas: None });
         let payload = EntryPayload::Normal(EncodedCommand::new(set, None, Now(7)).unwrap());
         Entry { payload, ..command_entry(index) }

@@ -222,7 +222,8 @@ mod tests {
             Entry { log_id: log_id(5), payload: EntryPayload::Blank },
             Entry { log_id: log_id(6), payload: EntryPayload::Normal(encoded) },
         ];
-        let (prev_log_id, leader_commit) = (Some(log_id(4)), Some(log_id(3)));
+        let prev_log_id = Some(log_id(4));
+        let leader_commit = Some(log_id(3));
         let request = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
         check_encoding(
             AppendMessage::from_request(&request),

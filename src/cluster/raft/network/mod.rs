@@ -337,7 +337,8 @@ impl PeerConnection {
         loop {
             let bytes = read_chunk(&mut reader);
             let is_last = bytes.len() < SNAPSHOT_CHUNK_BYTES;
-            let (last, membership) = (meta.last_log_id, meta.last_membership.clone());
+            let last = meta.last_log_id;
+            let membership = meta.last_membership.clone();
             let message = SnapshotChunk { vote, last, membership, number, is_last, bytes };
             // After the last chunk, the receiver writes the whole snapshot to disk. Allow one
             // second per chunk for that.

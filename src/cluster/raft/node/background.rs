@@ -83,7 +83,8 @@ impl RaftNode {
         inner.health.clear_failure();
         let storage = open_storage_async(data_dir, &inner.health).await?;
         inner.contact.reset_leader_commit_index();
-        let (network, publisher) = (inner.network.clone(), Arc::clone(&inner.publisher));
+        let network = inner.network.clone();
+        let publisher = Arc::clone(&inner.publisher);
         let timing = self.consensus().timing;
         let consensus = Box::pin(Consensus::start(storage, network, publisher, timing)).await?;
         inner.consensus.store(Arc::new(consensus));
@@ -137,7 +138,8 @@ impl RaftNode {
             factor = timing.multiplier(),
             "adjusting heartbeat and election timeouts to the measured network and disk latency"
         );
-        let (network, publisher) = (inner.network.clone(), Arc::clone(&inner.publisher));
+        let network = inner.network.clone();
+        let publisher = Arc::clone(&inner.publisher);
         match Box::pin(running.restart_with_timing(inner.id, network, publisher, timing)).await {
             Ok(next) => {
                 inner.consensus.store(Arc::new(next));
@@ -268,15 +270,17 @@ pub(super) fn spawn_consensus_tasks(
 ) -> JoinSet<()> {
     let health = Arc::clone(mirror_writer.health());
     let mut tasks = JoinSet::new();
-    let (consensus, mirror_writer, mut task) =
-        (raft.clone(), Arc::clone(mirror_writer), TaskSupervisor::new("state", ended));
+    let consensus = raft.clone();
+    let mirror_writer = Arc::clone(mirror_writer);
+    let mut task = TaskSupervisor::new("state", ended);
     tasks.spawn(in_current_sim_process(async move {
         while task
             .run_and_back_off_on_panic(Arc::clone(&mirror_writer).run(consensus.clone()))
             .await
         {}
     }));
-    let (consensus, mut task) = (raft.clone(), TaskSupervisor::new("proposals", ended));
+    let consensus = raft.clone();
+    let mut task = TaskSupervisor::new("proposals", ended);
     tasks.spawn(in_current_sim_process(async move {
         while task
             .run_and_back_off_on_panic(submit_queued_commands(&consensus, &mut commands))

@@ -267,7 +267,8 @@ impl ClusterBootstrapper {
                 }
                 (other, address)
             };
-            let (call, message) = ((RpcMethod::Bootstrap, YIELD_TIMEOUT), BootstrapMessage::Yield);
+            let call = (RpcMethod::Bootstrap, YIELD_TIMEOUT);
+            let message = BootstrapMessage::Yield;
             let yielded = self.network.call::<_, ()>((other, address), call, message).await;
             yielded.map_err(|error| {
                 let reason = "has promised to bootstrap a cluster with server";

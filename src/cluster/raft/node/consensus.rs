@@ -85,7 +85,8 @@ impl Consensus {
             Arc::clone(&mirror_writer),
             transfers,
         )));
-        let (metrics_rx, tasks) = (raft.metrics(), Mutex::new(tasks));
+        let metrics_rx = raft.metrics();
+        let tasks = Mutex::new(tasks);
         Ok(Self {
             raft,
             metrics_rx,
@@ -127,8 +128,10 @@ impl Consensus {
             .await_with_stall_detection(self.log.flush(), STALL_THRESHOLD_MIN)
             .await;
         flushed.map_err(consensus_error)?;
-        let (log, mirror_writer) = (self.log.clone(), Arc::clone(&self.mirror_writer));
-        let (cluster, state) = (Arc::clone(&network.cluster), mirror_writer.latest_applied_state());
+        let log = self.log.clone();
+        let mirror_writer = Arc::clone(&self.mirror_writer);
+        let cluster = Arc::clone(&network.cluster);
+        let state = mirror_writer.latest_applied_state();
         let storage = RaftStorage {
             stored_age: StoredAge::default(),
             id,

@@ -36,7 +36,8 @@ pub(super) struct ContactTracker {
 impl ContactTracker {
     pub(super) fn new(now: Instant) -> Self {
         let committed = watch::Sender::new(None);
-        let (last_contact_ms, acknowledged_ms) = (AtomicU64::new(0), AtomicU64::new(0));
+        let last_contact_ms = AtomicU64::new(0);
+        let acknowledged_ms = AtomicU64::new(0);
         Self {
             started: now,
             last_contact_ms,
@@ -114,7 +115,8 @@ impl ContactTracker {
     /// because DNS queries are waiting for the catalog.
     pub(super) fn publish_catalog_when_caught_up(&self, consensus: &Consensus) {
         // `consensus` owns the task, so the task must not hold a reference to it.
-        let (raft, metrics_rx) = (consensus.raft.clone(), consensus.metrics_rx.clone());
+        let raft = consensus.raft.clone();
+        let metrics_rx = consensus.metrics_rx.clone();
         let mut committed = self.committed.subscribe();
         let deadline = *lock(&self.publish_deadline);
         consensus.spawn(async move {
@@ -175,7 +177,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn log_age_counts_from_last_confirmation() {
-        let (contact, secs) = (ContactTracker::new(Instant::now()), Duration::from_secs);
+        let contact = ContactTracker::new(Instant::now());
+        let secs = Duration::from_secs;
         tokio::time::advance(secs(10)).await;
         contact.record_leader_contact(Instant::now(), &Vote::new_committed(2, 1), None);
         tokio::time::advance(secs(1)).await;

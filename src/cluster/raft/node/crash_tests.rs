@@ -138,10 +138,12 @@ async fn persistent_consensus_restarts_after_panic() {
 async fn write_dropped_by_a_change_of_timeouts_demands_no_restart() {
     let (node, _reader) = start_node(None).await;
     write_keys(&node, 0..1).await;
-    let (inner, running) = (&node.inner, node.consensus());
+    let inner = &node.inner;
+    let running = node.consensus();
     let guard = inner.restart_lock.lock().await;
     let mut write = node.propose(&Principal::Agent, kv_set("a", "1"));
-    let (network, publisher) = (inner.network.clone(), Arc::clone(&inner.publisher));
+    let network = inner.network.clone();
+    let publisher = Arc::clone(&inner.publisher);
     let mut restart =
         Box::pin(running.restart_with_timing(inner.id, network, publisher, running.timing));
     // A single poll queues the command, and another stops the queue while openraft keeps running.
@@ -160,7 +162,8 @@ async fn start_on_full_disk(dir: &Path) -> (RaftNode, ViewReader) {
 
 #[tokio::test]
 async fn sole_voter_on_full_disk_serves_every_acknowledged_write() {
-    let (dir, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let killed = tempfile::tempdir().unwrap();
     let (node, _reader) = start_node(Some(dir.path())).await;
     write_keys(&node, 0..3).await;
     // The commit index of the last write is not on disk yet.

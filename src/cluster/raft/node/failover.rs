@@ -63,7 +63,8 @@ async fn campaign_if_leader_unreachable(
 ) {
     let Some((leader, node)) = consensus.load().remote_leader(network.local_id) else { return };
     let timing = consensus.load().timing;
-    let (vote, last_contact) = (consensus.load().metrics().vote, contact.uptime_at_last_contact());
+    let vote = consensus.load().metrics().vote;
+    let last_contact = contact.uptime_at_last_contact();
     if request_status_report(network, (leader, node.address), timing.heartbeat_interval())
         .await
         .is_ok()

@@ -258,7 +258,8 @@ impl AdmittedCommands {
         after: Option<Catalog>,
         is_append_certain: impl FnOnce() -> bool,
     ) -> UnappliedCommand {
-        let (mut predicted, mut permissions) = (None, None);
+        let mut predicted = None;
+        let mut permissions = None;
         match command.footprint() {
             Footprint::Nothing => return UnappliedCommand::default(),
             Footprint::Token(accessor) => {

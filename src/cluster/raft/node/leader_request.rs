@@ -148,7 +148,8 @@ impl RaftNode {
     ) -> Result<O::Result, ProposeError> {
         let deadline = Instant::now() + self.inner.leader_timeout;
         let attempt = || self.try_send_to_leader(request);
-        let (shedding, health) = (&self.inner.shedding, &self.inner.health);
+        let shedding = &self.inner.shedding;
+        let health = &self.inner.health;
         let (index, result) = tokio::select! {
             biased;
             done = retry_write_while_safe(attempt, |_| self.wait_for_leader(deadline)) => done?,
@@ -262,7 +263,8 @@ impl RaftNode {
                 // long on a slow disk.
                 Err(_elapsed) if self.is_in_contact_with(*leader) => {}
                 Err(_elapsed) => {
-                    let (to, reason) = (node.address, "it is no longer the leader".to_owned());
+                    let to = node.address;
+                    let reason = "it is no longer the leader".to_owned();
                     break Err(RpcError::Unanswered { to, reason });
                 }
             }

@@ -205,7 +205,8 @@ mod tests {
             let is_saved = levels.pending_save().map(|save| save()).is_some();
             (lock(&levels.queried)[&2], is_saved)
         };
-        let (old, new) = (Some(CommandLevel::RECORD_CASE), Some(CommandLevel::CURRENT));
+        let old = Some(CommandLevel::RECORD_CASE);
+        let new = Some(CommandLevel::CURRENT);
         assert_eq!(restart_and_poll(None), (None, false));
         assert_eq!(restart_and_poll(new), (new, true));
         assert_eq!(restart_and_poll(None), (new, false));
@@ -215,8 +216,10 @@ mod tests {
 
     #[test]
     fn relayed_level_applies_only_to_a_peer_that_was_never_reached() {
-        let (old, new) = (CommandLevel::RECORD_CASE, CommandLevel::CURRENT);
-        let (levels, members) = (PeerCommandLevels::open(None), StoredMembership::default());
+        let old = CommandLevel::RECORD_CASE;
+        let new = CommandLevel::CURRENT;
+        let levels = PeerCommandLevels::open(None);
+        let members = StoredMembership::default();
         levels.record_command_set_version(3, None, &members);
         assert_eq!(levels.level_of(3), None);
         levels.record_relayed_levels(2, [(3, new)].into(), &members);
@@ -228,7 +231,8 @@ mod tests {
 
     #[test]
     fn common_level_is_that_of_the_oldest_known_peer() {
-        let (levels, members) = (PeerCommandLevels::open(None), StoredMembership::default());
+        let levels = PeerCommandLevels::open(None);
+        let members = StoredMembership::default();
         let common_level = || levels.common_level([2, 3].into_iter());
         assert_eq!(common_level(), CommandLevel::CURRENT);
         for (reported, expected) in [

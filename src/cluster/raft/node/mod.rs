@@ -366,7 +366,9 @@ impl RaftNode {
     fn sample_progress(&self) {
         let cluster = &self.collect_cluster_status();
         let own = &self.local_status_report(cluster);
-        let (writes, at, now) = (self.inner.writes.read(), Instant::now(), (self.inner.clock)());
+        let writes = self.inner.writes.read();
+        let at = Instant::now();
+        let now = (self.inner.clock)();
         lock(&self.inner.progress).observe(&ProgressSample { cluster, own, writes, at, now });
     }
 

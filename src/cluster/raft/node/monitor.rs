@@ -175,13 +175,15 @@ impl PeerMonitor {
         consensus: &ArcSwap<Consensus>,
         server: (u64, SocketAddr),
     ) -> Result<PeerReport, RpcError> {
-        let (started, before) = (Instant::now(), consensus.load().metrics());
+        let started = Instant::now();
+        let before = consensus.load().metrics();
         let report = request_status_report(&self.network, server, REPORT_TIMEOUT).await;
         if let Ok(report) = &report {
             let response_time = started.elapsed();
             if before.current_leader == Some(server.0) {
                 // A leader with a quorum reports an age of zero.
-                let (term, age) = (before.current_term, report.last_contact);
+                let term = before.current_term;
+                let age = report.last_contact;
                 let loss = QuorumLoss { term, age, reported_at: Instant::now() };
                 *lock(&self.quorum_loss) = (!age.is_zero()).then_some(loss);
             }

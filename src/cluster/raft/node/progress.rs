@@ -68,8 +68,8 @@ impl ProgressTracker {
     pub(super) fn observe(&mut self, sample: &ProgressSample<'_>) {
         let ProgressSample { cluster, own, at, now, .. } = *sample;
         let is_stalled = self.observe_own_writes(sample);
-        let (mut voters, problems) =
-            (std::mem::take(&mut self.voters), std::mem::take(&mut self.problems));
+        let mut voters = std::mem::take(&mut self.voters);
+        let problems = std::mem::take(&mut self.problems);
         let faulty = std::mem::take(&mut self.faulty);
         for peer in cluster.peers.iter().filter(|it| it.is_voter) {
             let report = cluster.reports.iter().chain([own]).find(|it| it.id == peer.id);
@@ -299,13 +299,16 @@ mod tests {
     /// the seconds at which the list of problems changes.
     #[track_caller]
     fn check(change: impl Fn(&mut State, u64), expected: &[(u64, &str)]) {
-        let (mut tracker, start) = (ProgressTracker::default(), Instant::now());
-        let (mut changes, mut shown) = (Vec::new(), String::new());
+        let mut tracker = ProgressTracker::default();
+        let start = Instant::now();
+        let mut changes = Vec::new();
+        let mut shown = String::new();
         for second in 0..100 {
             let mut state = State { cluster: healthy_cluster(), writes: WriteCounts::default() };
             change(&mut state, second);
             let State { cluster, writes } = state;
-            let (own, at) = (cluster.build_own_status_report(1), Duration::from_secs(second));
+            let own = cluster.build_own_status_report(1);
+            let at = Duration::from_secs(second);
             let at = start + at;
             tracker.observe(&ProgressSample {
                 cluster: &cluster,
@@ -381,7 +384,8 @@ mod tests {
 
     #[test]
     fn follower_reports_the_full_disk_of_a_leader_of_an_older_version() {
-        let (mut tracker, start) = (ProgressTracker::default(), Instant::now());
+        let mut tracker = ProgressTracker::default();
+        let start = Instant::now();
         let mut cluster = ClusterStatus { leader: Some(2), is_leader: false, ..healthy_cluster() };
         cluster.reports[0] = PeerReport { id: 2, is_disk_full: true, ..PeerReport::default() };
         let own = &cluster.build_own_status_report(1);

@@ -74,7 +74,8 @@ impl LeaderRequest for CommandRequest {
         {
             return Err(ProposeError::RateLimited);
         }
-        let (monitor, consensus) = (&node.inner.monitor, &node.inner.consensus);
+        let monitor = &node.inner.monitor;
+        let consensus = &node.inner.consensus;
         let encoded = monitor.downgrade_command_for_peers(consensus, self.command.clone()).await?;
         let caller = GateCaller {
             principal: &self.principal(),
@@ -107,7 +108,8 @@ impl RaftNode {
         command: Command,
         is_rate_limited: bool,
     ) -> Result<Reply, ProposeError> {
-        let (names, started) = (command.metrics(), Instant::now());
+        let names = command.metrics();
+        let started = Instant::now();
         metrics::counter!("consul.client.rpc").increment(1);
         let audit = self.inner.auditor.get().and_then(|it| it.begin(&author, principal, &command));
         let result = self.encode_and_propose(author, principal, command, is_rate_limited).await;

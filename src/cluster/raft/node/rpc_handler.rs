@@ -61,7 +61,8 @@ impl RpcHandler for RaftNode {
                 }
                 RpcMethod::Bootstrap => {
                     let RaftEnvelope { from, body, .. } = self.decode_envelope(&body)?;
-                    let (bootstrapper, current) = (&self.inner.bootstrapper, &self.inner.consensus);
+                    let bootstrapper = &self.inner.bootstrapper;
+                    let current = &self.inner.consensus;
                     Ok(encode(&bootstrapper.handle_message(current, from, body).await?))
                 }
                 RpcMethod::Propose => self.handle_forwarded::<CommandRequest>(&body).await,
@@ -97,7 +98,8 @@ impl RaftNode {
         body: &[u8],
     ) -> Result<RaftEnvelope<T>, RpcError> {
         let envelope: RaftEnvelope<T> = decode(body).map_err(refused_error)?;
-        let (name, id) = (&self.inner.local_node.name, self.inner.id);
+        let name = &self.inner.local_node.name;
+        let id = self.inner.id;
         if envelope.to != id {
             let message = "has a new data dir, and therefore a different Raft ID";
             return Err(refused_error(format!("{name} {message}: {id}, not {}", envelope.to)));
@@ -141,7 +143,8 @@ impl RaftNode {
     async fn handle_append(&self, raft: &Raft, message: AppendMessage) -> Result<Bytes, RpcError> {
         let received = Instant::now();
         let request = message.into_request().map_err(refused_error)?;
-        let (vote, committed) = (request.vote, request.leader_commit);
+        let vote = request.vote;
+        let committed = request.leader_commit;
         let result = raft.append_entries(request).await;
         record_append_entries_time(received.elapsed());
         let reply = AppendReply::from_result(&result.map_err(refused_error)?);

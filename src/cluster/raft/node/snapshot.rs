@@ -35,7 +35,8 @@ impl SnapshotReceiver {
         let mut partial = lock(&self.partial);
         let mut snapshot = partial.take();
         if chunk.number == 0 {
-            let (vote, last) = (chunk.vote, chunk.last);
+            let vote = chunk.vote;
+            let last = chunk.last;
             snapshot = Some(PartialSnapshot {
                 vote,
                 last,

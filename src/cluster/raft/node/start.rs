@@ -86,7 +86,8 @@ pub(in crate::raft) struct RaftStorage {
 
 fn create_memory_storage(health: &Arc<DiskHealth>) -> RaftStorage {
     let mirror_writer = Arc::new(MirrorWriter::new(None, Replica::default(), Arc::clone(health)));
-    let (log, state) = (LogStore::in_memory(), Replica::default());
+    let log = LogStore::in_memory();
+    let state = Replica::default();
     RaftStorage {
         id: random_node_id(),
         cluster: Arc::default(),
@@ -131,7 +132,8 @@ pub(in crate::raft) fn open_storage(
         (data_dir.open_log(), mirror.join().unwrap_or_else(|panic| resume_unwind(panic)))
     });
     let log = log?;
-    let (id, purged) = (log.node_id, log.meta.purged);
+    let id = log.node_id;
+    let purged = log.meta.purged;
     let (mirror, state) = match mirror {
         // The log has never been purged, so the corrupt catalog can be rebuilt from it.
         Err(error) if purged.is_none() && error.is_corruption() => {
@@ -166,7 +168,8 @@ pub(in crate::raft) async fn start_with_storage(
     health: Arc<DiskHealth>,
     mut storage: RaftStorage,
 ) -> Result<RaftNode, RaftNodeError> {
-    let (id, data_dir) = (storage.id, storage.data_dir.take());
+    let id = storage.id;
+    let data_dir = storage.data_dir.take();
     let network =
         PeerNetwork::new(id, Arc::clone(&storage.cluster), Arc::clone(&options.transport));
     let publisher = Arc::new(publisher);
@@ -247,7 +250,8 @@ async fn initialize_and_publish_catalog(
     running: &Consensus,
 ) -> Result<(), RaftNodeError> {
     let RaftNodeInner { id, local_node, bootstrap, .. } = &*node.inner;
-    let (raft, voters) = (&running.raft, &running.initial_voters);
+    let raft = &running.raft;
+    let voters = &running.initial_voters;
     let is_new = voters.is_empty();
     if (is_new && !bootstrap) || voters.iter().any(|voter| voter != id) {
         node.inner.contact.schedule_catalog_publication(running, !is_new);

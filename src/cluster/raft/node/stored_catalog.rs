@@ -19,7 +19,8 @@ impl RaftNode {
     /// Publishes the catalog as stored if the disk has failed and readers have no catalog yet. A
     /// catalog that is already published stays, because it may be newer.
     pub(super) async fn publish_stored_catalog_if_disk_failed(&self) {
-        let (inner, consensus) = (&self.inner, self.consensus());
+        let inner = &self.inner;
+        let consensus = self.consensus();
         // A server that is still receiving its first catalog would deny names that exist.
         if !inner.health.has_failed() || consensus.initial_voters.is_empty() {
             return;

@@ -51,7 +51,8 @@ impl RaftNode {
     /// # Errors
     /// Returns an error if the result cannot be persisted. It applies nevertheless.
     pub async fn check_for_successor(&self, foreign_servers: &[RaftPeer]) -> io::Result<()> {
-        let (reports, now) = (self.inner.monitor.reports(), (self.inner.clock)());
+        let reports = self.inner.monitor.reports();
+        let now = (self.inner.clock)();
         self.update_lineage(|lineage| {
             for report in &reports {
                 report.lineage.iter().for_each(|report| lineage.merge(report, now));
@@ -73,7 +74,8 @@ impl RaftNode {
     }
 
     pub(super) fn build_lineage_report(&self) -> Option<LineageReport> {
-        let (lineage, now) = (self.inner.lineage().load(), (self.inner.clock)());
+        let lineage = self.inner.lineage().load();
+        let now = (self.inner.clock)();
         let predecessors = lineage.predecessors.iter().map(|(id, time)| (*id, now.since(*time)));
         Some(LineageReport {
             cluster: self.cluster_id()?,

@@ -51,7 +51,8 @@ pub(super) async fn start_node(data_dir: Option<&Path>) -> (RaftNode, ViewReader
 }
 
 pub(super) fn kv_set(key: &str, value: &str) -> Command {
-    let (key, value) = (KvKey::new(key).unwrap(), value.to_owned().into());
+    let key = KvKey::new(key).unwrap();
+    let value = value.to_owned().into();
     Command::KvSet(KvSet { key, value, flags: 0, cas: None })
 }
 
@@ -197,7 +198,8 @@ async fn writes_survive_shutdown() {
     let dir = tempfile::tempdir().unwrap();
     let (node, reader) = start_node(Some(dir.path())).await;
     write_keys(&node, 0..100).await;
-    let (cluster, before) = (node.cluster_status(), rows(&reader.load()));
+    let cluster = node.cluster_status();
+    let before = rows(&reader.load());
     node.shutdown().await.unwrap();
     let (node, reader) = start_node(Some(dir.path())).await;
     assert_eq!(rows(&reader.load()), before);
@@ -209,7 +211,8 @@ async fn writes_survive_shutdown() {
 
 #[tokio::test]
 async fn state_shrinks_while_the_end_of_a_burst_awaits_its_flush() {
-    let (dir, value) = (tempfile::tempdir().unwrap(), "x".repeat(300_000));
+    let dir = tempfile::tempdir().unwrap();
+    let value = "x".repeat(300_000);
     let (node, _reader) = start_node(Some(dir.path())).await;
     for number in 0..100 {
         node.propose(&Principal::Agent, kv_set(&format!("k{number}"), &value)).await.unwrap();
@@ -323,7 +326,8 @@ async fn corrupt_journal_opens_intact_or_is_rejected() {
         file.path.starts_with("raft") && file.path.extension().is_some_and(|e| e == "jnl")
     };
     let journal = files.iter().find(is_journal).unwrap();
-    let (mut intact, mut rejected) = (0, 0);
+    let mut intact = 0;
+    let mut rejected = 0;
     for step in 0..40 {
         let at = journal.bytes.len() * step / 40;
         for corruption in [Corruption::FlipByte, Corruption::Truncate, Corruption::ZeroPage] {

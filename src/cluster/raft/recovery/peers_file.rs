@@ -42,7 +42,8 @@ pub(super) fn parse(
     known: &[KnownServer],
     local_id: u64,
 ) -> Result<Membership, String> {
-    let (mut voters, mut nodes) = (BTreeSet::new(), BTreeMap::new());
+    let mut voters = BTreeSet::new();
+    let mut nodes = BTreeMap::new();
     for (id, address, is_voter) in parse_entries(text, known)? {
         let found = known.iter().find(|server| server.has_id(&id));
         let Some(KnownServer { id: number, node, .. }) = found else {

@@ -290,7 +290,8 @@ pub(super) fn copy_dir(source: &Path, target: &Path) -> io::Result<()> {
     create_private_dir(target)?;
     for entry in fs::read_dir(source)? {
         let entry = entry?;
-        let (path, target) = (entry.path(), target.join(entry.file_name()));
+        let path = entry.path();
+        let target = target.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             copy_dir(&path, &target)?;
         } else {

@@ -25,8 +25,8 @@ use crate::rpc::{
 };
 
 fn peer_node(number: u64) -> PeerNode {
-    let (name, last) =
-        (NodeName::new(&format!("n{number}")).unwrap(), u8::try_from(number).unwrap());
+    let name = NodeName::new(&format!("n{number}")).unwrap();
+    let last = u8::try_from(number).unwrap();
     PeerNode { name, address: SocketAddr::from(([10, 0, 0, last], 8300)) }
 }
 
@@ -180,7 +180,8 @@ async fn last_of_three_servers_recovers_with_all_data() {
     node.shutdown().await.unwrap();
 
     let cluster = || fs::read_to_string(dir.path().join("cluster")).unwrap();
-    let (before, content) = (cluster(), file_checksums(dir.path()));
+    let before = cluster();
+    let content = file_checksums(dir.path());
     let stopped = StoppedServer::open(dir.path()).unwrap();
     assert_eq!(file_checksums(dir.path()), content);
     let names = stopped.servers().iter().map(|server| server.node.to_string());
@@ -199,7 +200,8 @@ async fn last_of_three_servers_recovers_with_all_data() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn two_of_five_servers_recover_together() {
-    let (dirs, net) = ([1, 2].map(|_| tempfile::tempdir().unwrap()), TestNetwork::default());
+    let dirs = [1, 2].map(|_| tempfile::tempdir().unwrap());
+    let net = TestNetwork::default();
     let start = async || {
         let [one, two] = dirs.each_ref().map(tempfile::TempDir::path);
         [
@@ -256,7 +258,8 @@ async fn invalid_peers_file_fails_startup_without_changes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn entries_missing_from_other_server_are_listed() {
-    let (ahead, behind) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let ahead = tempfile::tempdir().unwrap();
+    let behind = tempfile::tempdir().unwrap();
     let (node, _reader) = start_bootstrap_server(ahead.path()).await.unwrap();
     write_key(&node, "a").await.unwrap();
     let Err(error) = StoppedServer::open(ahead.path()) else { panic!("it runs") };
@@ -268,7 +271,8 @@ async fn entries_missing_from_other_server_are_listed() {
     node.shutdown().await.unwrap();
 
     let read = |path: &Path| StoppedServer::open(path).unwrap();
-    let (ahead, behind) = (read(ahead.path()), read(&behind.path().join("copy")));
+    let ahead = read(ahead.path());
+    let behind = read(&behind.path().join("copy"));
     assert!(behind.last_position() < ahead.last_position());
     assert_eq!(behind.entries_missing_from(&ahead).unwrap(), LostEntries::default());
     let lost = ahead.entries_missing_from(&behind).unwrap();

@@ -320,7 +320,8 @@ impl MirrorWriter {
 
     async fn compact(self: &Arc<Self>, is_quiet: bool) -> io::Result<()> {
         self.run_on_catalog_database(move |writer, mirror| {
-            let (state, health) = (writer.latest_applied_state(), &writer.health);
+            let state = writer.latest_applied_state();
+            let health = &writer.health;
             let mirror = if is_quiet { mirror.shrink(&state, health)? } else { mirror };
             mirror.compact_if_bloated(&state, health)
         })

@@ -112,7 +112,8 @@ impl StateMachine {
                 Reply::Done(revision)
             }
             EntryPayload::Normal(encoded) => {
-                let (catalog, now) = (&mut self.state.catalog, encoded.timestamp());
+                let catalog = &mut self.state.catalog;
+                let now = encoded.timestamp();
                 let started = Instant::now();
                 let command = encoded.command();
                 let by = encoded.changed_by().map(|by| catalog.add_token_description(by));
@@ -172,7 +173,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let (started, mut batch) = (Instant::now(), ApplyBatch::default());
+        let started = Instant::now();
+        let mut batch = ApplyBatch::default();
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             if matches!(&entry.payload, EntryPayload::Normal(encoded) if !encoded.is_supported()) {

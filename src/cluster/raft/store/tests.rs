@@ -157,7 +157,8 @@ async fn journal_is_rewritten_after_database_failure() {
     let store = open_store(dir.path()).unwrap();
     write_keys(&store, 0..3, b"x");
     // Move the `tables` directory away, so that the next memtable flush fails.
-    let (tables, aside) = (store.rows.path().join("tables"), dir.path().join("aside"));
+    let tables = store.rows.path().join("tables");
+    let aside = dir.path().join("aside");
     fs::rename(&tables, &aside).unwrap();
     store.rows.rotate_memtable().unwrap();
     let failed = async {
@@ -191,14 +192,16 @@ fn fjall_journal_format_matches_parser() {
     let dir = tempfile::tempdir().unwrap();
     let store = open_store(dir.path()).unwrap();
     let path = journal::newest_journal_path(&dir.path().join("store")).unwrap().unwrap();
-    let (mut start, mut batches) = (0, Vec::new());
+    let mut start = 0;
+    let mut batches = Vec::new();
     let mut parse = |name: &str, write: &dyn Fn()| {
         let number = store.database.seqno();
         write();
         store.database.persist(PersistMode::Buffer).unwrap();
         let scan = journal::scan_intact_batches(&path, u64::MAX).unwrap();
         assert_eq!(scan.last_seqno, Some(number), "{name}");
-        let (bytes, end) = (fs::read(&path).unwrap(), usize::try_from(scan.end_offset).unwrap());
+        let bytes = fs::read(&path).unwrap();
+        let end = usize::try_from(scan.end_offset).unwrap();
         assert!(bytes[end..].iter().take(4096).all(|byte| *byte == 0), "{name} has more records");
         let escaped =
             bytes[start..end].escape_ascii().to_string().replace(&"L".repeat(70_000), "…");

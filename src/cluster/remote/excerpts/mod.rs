@@ -297,7 +297,8 @@ impl ExcerptStore {
         [before, after]: [&BTreeMap<NodeName, NodeExcerpt>; 2],
         reported: Revision,
     ) -> Changes {
-        let (revision, mut changes) = (self.advance_revision(reported), Changes::default());
+        let revision = self.advance_revision(reported);
+        let mut changes = Changes::default();
         for name in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
             let change = InstanceChange { before: before.get(name), after: after.get(name) };
             self.update_index(key, name, change);

@@ -33,7 +33,8 @@ fn excerpts_converge_to_server_catalog() {
     let keys = [service_key("web"), service_key("db"), node_key("n1"), node_key("n2")];
     for seed in 0..scaled(30, 200) {
         let mut rng = Rng::with_seed(seed);
-        let (mut leader, mut follower) = (Catalog::default(), Catalog::default());
+        let mut leader = Catalog::default();
+        let mut follower = Catalog::default();
         let mut excerpts = ExcerptStore::default();
         let subscribed = &keys[..rng.usize(1..=keys.len())];
         for step in 1..200 {

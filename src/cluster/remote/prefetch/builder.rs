@@ -56,7 +56,8 @@ impl PageBuilder {
         page.cutoff.clone_from(cutoff);
         // The server does not know whether a changed service was below the agent's cutoff.
         let base = if request.cutoff.is_some() { Revision(0) } else { request.known };
-        let (end, mut bytes) = (NodeName::new(END_OF_SERVICE).ok(), 0);
+        let end = NodeName::new(END_OF_SERVICE).ok();
+        let mut bytes = 0;
         let restored = view.table_revisions().restored;
         for (revision, service) in services {
             let changed = if request.ignores_output {
@@ -115,8 +116,8 @@ impl PageBuilder {
     }
 
     fn select(&self, view: &View, request: &PrefetchRequest) -> Arc<Selection> {
-        let (revision, &PrefetchRequest { ref rules, instances_max, .. }) =
-            (view.discovery_revision(), request);
+        let revision = view.discovery_revision();
+        let &PrefetchRequest { ref rules, instances_max, .. } = request;
         if let Some(last) = &*lock(&self.last_selection)
             && (last.revision, last.instances_max, &last.rules) == (revision, instances_max, rules)
         {
@@ -165,7 +166,8 @@ fn list_rows(
 ) -> (ServiceDelta, Option<NodeName>) {
     let mut change = ServiceDelta::new(service.name.clone(), revision);
     for excerpt in service.instances_by_node(is_wanted) {
-        let (node, row) = (excerpt.node.name.clone(), encode_message(&excerpt));
+        let node = excerpt.node.name.clone();
+        let row = encode_message(&excerpt);
         // Skip a node whose serialized instances are too large for any message. The service's other
         // nodes are still useful.
         if ROW_BYTES_MAX < row.len() {

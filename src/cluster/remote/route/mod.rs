@@ -65,7 +65,8 @@ impl ServerRoute {
             last_error: None,
             rng: fastrand::Rng::with_seed(seed),
         };
-        let (state, current) = (Mutex::new(state), watch::channel(None).0);
+        let state = Mutex::new(state);
+        let current = watch::channel(None).0;
         Self { shared: Arc::new(ServerRouteInner { state, current, failures: Notify::new() }) }
     }
 

@@ -75,7 +75,8 @@ impl FakeServers {
     }
 
     async fn call_current(&self, route: &ServerRoute) -> Result<Bytes, RpcError> {
-        let (server, method) = (route.wait_for_server().await, RpcMethod::Subscribe);
+        let server = route.wait_for_server().await;
+        let method = RpcMethod::Subscribe;
         route.call_and_track_reachability(self, server, method, Bytes::new(), REQUEST_TIMEOUT).await
     }
 

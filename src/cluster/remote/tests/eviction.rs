@@ -7,8 +7,8 @@ async fn large_cache_shrinks_only_for_an_older_server_and_keeps_own_data() {
     let cluster = FakeCluster::new();
     *cluster.level.lock().unwrap() = Some(CommandLevel::CURRENT);
     cluster.set_token("a", true);
-    let (agent, token) =
-        (cluster.start_agent(None, Now(0)), ExcerptKey::Token(SecretHash::from_secret("a")));
+    let agent = cluster.start_agent(None, Now(0));
+    let token = ExcerptKey::Token(SecretHash::from_secret("a"));
     agent.set_own_token("a");
     agent.cache.subscribe(&token).await.unwrap();
     sleep(Duration::from_secs(60)).await;
@@ -87,7 +87,8 @@ async fn large_cache_sends_short_calls_after_changes_and_during_an_outage() {
 
 #[tokio::test(start_paused = true)]
 async fn large_service_is_forwarded_until_another_is_unused_or_the_servers_fail() {
-    let (cluster, names) = (FakeCluster::new(), ["a", "b", "c"]);
+    let cluster = FakeCluster::new();
+    let names = ["a", "b", "c"];
     for (node, name) in (0..20).flat_map(|node| names.map(|name| (node, name))) {
         cluster.register(&format!("n{node}"), name, "passing");
     }
@@ -148,7 +149,8 @@ async fn forwarded_service_is_cached_after_it_has_shrunk() {
 
 #[tokio::test(start_paused = true)]
 async fn outage_displaces_few_large_services_and_none_that_the_prefetch_lacks() {
-    let (cluster, names) = (FakeCluster::new(), ["omitted", "a", "b", "c", "d", "e"]);
+    let cluster = FakeCluster::new();
+    let names = ["omitted", "a", "b", "c", "d", "e"];
     for (node, name) in (0..20).flat_map(|node| names.map(|name| (node, name))) {
         cluster.register(&format!("n{node}"), name, "passing");
     }

@@ -29,7 +29,8 @@ impl TestClientAgent {
 
 /// Changes an instance, its node or a check. Nodes have several instances, which may change their name.
 fn change_randomly(cluster: &FakeCluster, rng: &mut Rng) {
-    let (node, id) = (format!("n{}", rng.u8(..50)), format!("i{}", rng.u8(..3)));
+    let node = format!("n{}", rng.u8(..50));
+    let id = format!("i{}", rng.u8(..3));
     let status = rng.choice(["passing", "warning", "critical"]);
     let machine = json!({"address": format!("10.0.0.{}", rng.u8(..8) / 7)});
     cluster.apply(match rng.u8(..12) {
@@ -53,8 +54,10 @@ async fn copies_follow_random_changes_through_crashes_and_older_servers() {
 }
 
 async fn check_random_changes(count: usize) {
-    let (cluster, dir) = (cluster_with_instances(count), tempfile::tempdir().unwrap());
-    let (file, mut rng) = (Some(dir.path().join("held")), Rng::with_seed(1));
+    let cluster = cluster_with_instances(count);
+    let dir = tempfile::tempdir().unwrap();
+    let file = Some(dir.path().join("held"));
+    let mut rng = Rng::with_seed(1);
     for _ in 0..4 {
         let agent = cluster.start_prefetching_agent(file.clone(), scope_with_limit(1_000)).await;
         assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
@@ -98,7 +101,8 @@ async fn service_on_every_machine_is_cached_and_its_changes_are_small() {
 
 /// Registers `s0` to `s7`, which fill more than one page.
 fn cluster_with_incompressible_services() -> Arc<FakeCluster> {
-    let (cluster, mut rng) = (FakeCluster::new(), Rng::with_seed(1));
+    let cluster = FakeCluster::new();
+    let mut rng = Rng::with_seed(1);
     for number in 0..8 {
         let tags: Vec<String> =
             (0..500).map(|_| (0..200).map(|_| rng.alphanumeric()).collect()).collect();

@@ -11,7 +11,8 @@ async fn restarted_agent_notices_a_rollback_at_equal_and_higher_revisions() {
     // These sizes select updates by node, deltas and packs.
     for count in [3, 40, 260] {
         for later_changes in [0, 1] {
-            let (cluster, dir) = (cluster_with_instances(count), tempfile::tempdir().unwrap());
+            let cluster = cluster_with_instances(count);
+            let dir = tempfile::tempdir().unwrap();
             let file = Some(dir.path().join("held"));
             let agent = start_subscribed_agent(&cluster, file.clone()).await;
             cluster.register("n0", "web", "critical");
@@ -35,8 +36,10 @@ async fn restarted_agent_notices_a_rollback_at_equal_and_higher_revisions() {
 
 #[tokio::test(start_paused = true)]
 async fn restarted_agent_downloads_its_tokens_again() {
-    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
-    let (file, secret) = (Some(dir.path().join("held")), SecretHash::from_secret("a1"));
+    let cluster = FakeCluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let file = Some(dir.path().join("held"));
+    let secret = SecretHash::from_secret("a1");
     let set_token = |accessor: u8| {
         *cluster.catalog.lock().unwrap() = Catalog::default();
         let accessor = format!("{accessor:0>8}-0000-0000-0000-000000000001");
@@ -91,7 +94,8 @@ async fn missing_or_incompatible_digests_cause_no_repeated_downloads() {
         }
         agent.assert_has_current_web(&cluster);
         agent.assert_prefetched_all(&cluster);
-        let (calls, bytes) = (cluster.call_count() - calls, cluster.take_response_bytes());
+        let calls = cluster.call_count() - calls;
+        let bytes = cluster.take_response_bytes();
         assert_eq!(agent.cache.mismatch_count(), mismatches);
         assert!(calls < 15 && bytes < 10_000, "{calls} calls, {bytes} bytes");
     }

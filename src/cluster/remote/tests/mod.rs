@@ -105,7 +105,8 @@ fn node_key(name: &str) -> ExcerptKey {
 impl FakeCluster {
     fn new() -> Arc<Self> {
         let server = |number| {
-            let ((publisher, reader), is_up) = (view_channel(), watch::Sender::new(true));
+            let (publisher, reader) = view_channel();
+            let is_up = watch::Sender::new(true);
             publisher.publish_and_wake_all(View::new(Catalog::default()));
             (
                 server_address(number),
@@ -200,7 +201,8 @@ impl FakeCluster {
         route.set_servers(&[server_address(1), server_address(2)]);
         let options = CatalogCacheOptions { pinned, file, method, now };
         let cache = CatalogCache::new(Arc::new(FakeTransport(Arc::clone(self))), route, options);
-        let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
+        let stop = CancellationToken::new();
+        let mut tasks = JoinSet::new();
         tasks.spawn(cache.clone().run(stop.clone()));
         TestClientAgent { cache, stop, tasks }
     }
@@ -232,7 +234,8 @@ impl RpcTransport for FakeTransport {
         self.0.calls.fetch_add(1, Ordering::Relaxed);
         let server = &self.0.servers[&to];
         let status = move || {
-            let (age, level) = (*self.0.age.lock().unwrap(), *self.0.level.lock().unwrap());
+            let age = *self.0.age.lock().unwrap();
+            let level = *self.0.level.lock().unwrap();
             let is_leader = to == server_address(1) && age.is_zero();
             PublisherStatus { age, is_leader, level, wants_new_call: false }
         };
@@ -486,7 +489,8 @@ async fn empty_cache_starts_with_zero_age() {
 
 #[tokio::test(start_paused = true)]
 async fn cache_is_restored_from_file_without_servers() {
-    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+    let cluster = FakeCluster::new();
+    let dir = tempfile::tempdir().unwrap();
     let file = Some(dir.path().join("catalog"));
     cluster.register("n1", "web", "passing");
     let agent = cluster.start_agent(file.clone(), Now(1_000_000));
@@ -655,7 +659,8 @@ async fn remote_datacenter_sees_only_global_tokens() {
 /// pool.
 #[tokio::test(start_paused = true)]
 async fn server_addresses_survive_restart() {
-    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+    let cluster = FakeCluster::new();
+    let dir = tempfile::tempdir().unwrap();
     let file = Some(dir.path().join("held"));
     let agent = cluster.start_agent(file.clone(), Now(0));
     wait_for_updates().await;
@@ -677,7 +682,8 @@ async fn server_addresses_survive_restart() {
 /// The bytes written for a change depend on the size of the change, not on the size of the cache.
 #[tokio::test(start_paused = true)]
 async fn small_change_appends_small_log_entry() {
-    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+    let cluster = FakeCluster::new();
+    let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("held");
     for number in 0..1_000 {
         cluster.register(&format!("n{number}"), "web", "passing");

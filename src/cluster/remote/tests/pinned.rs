@@ -13,7 +13,8 @@ async fn subscribed_node_is_followed_from_before_it_exists_until_it_is_released(
     let agent = cluster.start_agent(None, Now(0));
     agent.cache.configure_prefetch(prefetch::scope_with_limit(100));
     wait_for_updates().await;
-    let (own, other) = (NodeName::new("own").unwrap(), NodeName::new("n1").unwrap());
+    let own = NodeName::new("own").unwrap();
+    let other = NodeName::new("n1").unwrap();
     let proposer = RemoteProposer::new(agent.cache.clone(), own, Vec::new, Duration::ZERO);
     let reader = agent.cache.reader();
     let mut waiter = reader.register_waiter(vec![Topic::Node(other.clone())]);

@@ -58,8 +58,8 @@ impl TestClientAgent {
 
     #[track_caller]
     pub(super) fn assert_prefetched_all(&self, cluster: &FakeCluster) {
-        let (state, catalog) =
-            (self.cache.shared.state.lock().unwrap(), cluster.catalog.lock().unwrap());
+        let state = self.cache.shared.state.lock().unwrap();
+        let catalog = cluster.catalog.lock().unwrap();
         let names = catalog.services().map(|service| service.name.clone());
         for name in names.chain(["web", "db"].map(|name| ServiceName::new(name).unwrap())) {
             let copy =
@@ -83,7 +83,8 @@ pub(super) fn clear_check_revisions(node: &mut NodeExcerpt) {
 
 #[tokio::test(start_paused = true)]
 async fn prefetch_answers_first_query_in_outage_after_restart() {
-    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+    let cluster = FakeCluster::new();
+    let dir = tempfile::tempdir().unwrap();
     let file = Some(dir.path().join("held"));
     cluster.register("n1", "web", "passing");
     cluster.register("n3", "old", "passing");
@@ -122,7 +123,8 @@ async fn prefetch_answers_first_query_in_outage_after_restart() {
 #[tokio::test(start_paused = true)]
 async fn prefetch_tracks_random_changes_without_polling() {
     for seed in 0..20 {
-        let (cluster, mut rng) = (FakeCluster::new(), Rng::with_seed(seed));
+        let cluster = FakeCluster::new();
+        let mut rng = Rng::with_seed(seed);
         let agent = cluster.start_prefetching_agent(None, scope_with_limit(1_000)).await;
         for _ in 0..20 {
             for _ in 0..rng.u8(1..8) {
@@ -342,10 +344,12 @@ async fn own_instance_is_not_used_in_an_outage_if_it_may_be_a_standby() {
 
 #[tokio::test(start_paused = true)]
 async fn smallest_services_are_kept_above_the_limit() {
-    let (cluster, mut rng) = (FakeCluster::new(), Rng::with_seed(1));
+    let cluster = FakeCluster::new();
+    let mut rng = Rng::with_seed(1);
     let agent = cluster.start_prefetching_agent(None, scope_with_limit(12)).await;
     for _ in 0..300 {
-        let (node, service) = (format!("n{}", rng.u8(..6)), format!("s{}", rng.u8(..5)));
+        let node = format!("n{}", rng.u8(..6));
+        let service = format!("s{}", rng.u8(..5));
         cluster.register(&node, &service, "passing");
         if rng.bool() {
             cluster.deregister(&node, &service);
@@ -354,7 +358,8 @@ async fn smallest_services_are_kept_above_the_limit() {
         wait_for_updates().await;
         assert!(cluster.call_count() - calls <= 2, "the agent has fetched everything again");
         let catalog = cluster.catalog.lock().unwrap();
-        let (mut services, mut total) = (catalog.services().collect::<Vec<_>>(), 0);
+        let mut services = catalog.services().collect::<Vec<_>>();
+        let mut total = 0;
         services.sort_by_key(|it| it.instances.len());
         for service in services {
             total += service.instances.len();
@@ -386,7 +391,8 @@ async fn query_for_a_failed_node_does_not_revive_its_prefetched_instances() {
 
 #[tokio::test(start_paused = true)]
 async fn new_output_causes_no_response_and_no_write() {
-    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
+    let cluster = FakeCluster::new();
+    let dir = tempfile::tempdir().unwrap();
     let print = |node: &str, service: &str, output: u32| {
         let check = serde_json::json!({
             "id": service, "status": "passing", "output": output.to_string(), "service_id": service,

@@ -59,8 +59,10 @@ async fn only_a_leader_makes_the_cache_go_back() {
 
 #[tokio::test(start_paused = true)]
 async fn revoked_token_stays_revoked_across_a_restart() {
-    let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
-    let (file, secret) = (dir.path().join("held"), SecretHash::from_secret("a"));
+    let cluster = FakeCluster::new();
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("held");
+    let secret = SecretHash::from_secret("a");
     cluster.set_token("a", true);
     let before = cluster.catalog.lock().unwrap().clone();
     let agent = cluster.start_agent(Some(file.clone()), Now(0));
@@ -104,10 +106,11 @@ async fn excerpt_older_than_cached_node_is_rejected() {
     let server = &cluster.servers[&agent.cache.shared.route.current().unwrap()];
     let now = server.reader.load_full();
     server.publisher.publish_and_wake_all(before);
-    let (key, catches_up) = (service_key("web"), async {
+    let key = service_key("web");
+    let catches_up = async {
         sleep(Duration::from_millis(100)).await;
         server.publisher.publish_and_wake_all((*now).clone());
-    });
+    };
     assert_eq!(
         tokio::join!(agent.cache.subscribe(&key), catches_up).0,
         Ok(SubscribeOutcome::Cached)
@@ -145,8 +148,10 @@ async fn age_is_max_if_servers_never_had_leader() {
 #[tokio::test(start_paused = true)]
 async fn restarted_agent_doubts_failures_only_if_its_outage_began_before() {
     for is_outage in [false, true] {
-        let (cluster, dir) = (FakeCluster::new(), tempfile::tempdir().unwrap());
-        let (revision, file) = (cluster.register("own", "web", "passing"), dir.path().join("held"));
+        let cluster = FakeCluster::new();
+        let dir = tempfile::tempdir().unwrap();
+        let revision = cluster.register("own", "web", "passing");
+        let file = dir.path().join("held");
         let agent = cluster.start_agent(Some(file.clone()), Now(0));
         wait_for_updates().await;
         cluster.set_servers_up(!is_outage);

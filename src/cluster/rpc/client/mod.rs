@@ -71,7 +71,8 @@ impl RpcClient {
 impl<D: Dialer> RpcClient<D> {
     #[must_use]
     pub fn with_dialer(dialer: D, options: RpcClientOptions) -> Self {
-        let (queues, limit_warning) = (Mutex::default(), LogThrottle::default());
+        let queues = Mutex::default();
+        let limit_warning = LogThrottle::default();
         let local_addr = watch::Sender::new(options.local_addr);
         let shared =
             Arc::new(RpcClientInner { dialer, options, local_addr, queues, limit_warning });

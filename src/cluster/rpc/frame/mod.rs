@@ -89,14 +89,17 @@ impl FrameHeader {
         if bytes.len() < HEADER_BYTES {
             return Ok(None);
         }
-        let (length, kind) = (bytes.get_u32(), bytes.get_u8());
+        let length = bytes.get_u32();
+        let kind = bytes.get_u8();
         let kind = FrameKind::from_u8(kind).ok_or(RpcFrameError::UnknownKind(kind))?;
         let bytes_max = kind.body_bytes_max();
         let body_bytes = usize::try_from(length).unwrap_or(usize::MAX);
         if bytes_max < body_bytes {
             return Err(RpcFrameError::TooLarge { kind, bytes: length, bytes_max });
         }
-        let (method, timeout_ms, id) = (bytes.get_u8(), bytes.get_u32(), bytes.get_u64());
+        let method = bytes.get_u8();
+        let timeout_ms = bytes.get_u32();
+        let id = bytes.get_u64();
         Ok(Some(Self { kind, body_bytes, method, timeout_ms, id }))
     }
 

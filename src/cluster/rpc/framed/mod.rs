@@ -53,7 +53,8 @@ struct FrameWriteBuffer {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<S> {
     pub(in crate::rpc) fn new(stream: S) -> Self {
-        let (read_buf, write_buf) = (FrameReadBuffer::default(), FrameWriteBuffer::default());
+        let read_buf = FrameReadBuffer::default();
+        let write_buf = FrameWriteBuffer::default();
         Self { stream, read_buf, write_buf, is_unflushed: false }
     }
 

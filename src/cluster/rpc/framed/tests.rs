@@ -9,7 +9,8 @@ async fn frames_of_all_sizes_round_trip() {
         let mut rng = fastrand::Rng::with_seed(seed);
         // Vary the stream's capacity from a single byte to more than the largest frame.
         let (near, far) = duplex(1 << rng.u32(0..18));
-        let (mut near, mut far) = (FramedStream::new(near), FramedStream::new(far));
+        let mut near = FramedStream::new(near);
+        let mut far = FramedStream::new(far);
         let bytes_max = 1 << rng.u32(4..17);
         let frames: Vec<_> = (0..100).map(|_| random_frame(&mut rng, bytes_max)).collect();
         let send = async {

@@ -56,7 +56,8 @@ impl RpcHello {
         if reply.get_u64() != SERVER_MAGIC {
             return Err(HandshakeError::WrongProtocol("the peer is not a lictor agent"));
         }
-        let (version, length) = (reply.get_u8(), reply.get_u16());
+        let version = reply.get_u8();
+        let length = reply.get_u16();
         if version != REFUSED {
             return Ok(());
         }

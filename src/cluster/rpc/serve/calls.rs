@@ -54,7 +54,8 @@ impl<'a> ActiveCalls<'a> {
         caller: Option<SocketAddr>,
         is_allowed: impl Fn(RpcMethod) -> bool + Send + Sync + 'a,
     ) -> Self {
-        let (running, handles) = (FuturesUnordered::new(), HashMap::default());
+        let running = FuturesUnordered::new();
+        let handles = HashMap::default();
         Self {
             handler,
             caller,

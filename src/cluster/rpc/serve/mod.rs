@@ -306,7 +306,8 @@ impl RpcListenerContext {
         if raft_threads::runtime_for_lane(hello.lane).is_none() {
             return self.serve_calls(stream, caller, budget).await;
         }
-        let (context, budget) = (Arc::clone(self), Arc::clone(budget));
+        let context = Arc::clone(self);
+        let budget = Arc::clone(budget);
         raft_threads::run(Box::pin(async move {
             I::move_to_current_runtime(&mut stream);
             context.serve_calls(stream, caller, &budget).await;

@@ -57,7 +57,8 @@ fn enrol(ca: &Authority, role: AgentRole) -> (AgentTls, Digest) {
     let key = &RequestedKey::from_signing_request(&request).unwrap();
     let datacenter = Datacenter::new("dc1").unwrap();
     let names = &ServerCertNames { datacenter, domain: "consul".to_owned() };
-    let (node, lifetime) = (&NodeName::new("web").unwrap(), Duration::from_secs(3_600));
+    let node = &NodeName::new("web").unwrap();
+    let lifetime = Duration::from_secs(3_600);
     let order = CertificateOrder { key, node, role, names, now: now(), lifetime };
     let certificate = authority::issue_certificate(ca, order).unwrap();
     let config = TlsConfig { issuance: Issuance::Enrolled, ..TlsConfig::default() };
@@ -87,7 +88,8 @@ async fn refusal_of(mut stream: impl ByteStream, lane: RpcLane) -> String {
 
 #[tokio::test]
 async fn caller_verifies_the_server() {
-    let (ca, mut tasks) = (authority::create_authority(now()).unwrap(), JoinSet::new());
+    let ca = authority::create_authority(now()).unwrap();
+    let mut tasks = JoinSet::new();
     let server = start_server(enrol(&ca, AgentRole::Server).0, &mut tasks).await;
     let (client, _) = enrol(&ca, client_role());
     let hash = ServerTrust::CaHash(authority::authority_hash(&ca).unwrap());
@@ -111,7 +113,8 @@ async fn caller_verifies_the_server() {
 
 #[tokio::test]
 async fn peer_without_certificate_can_only_enrol() {
-    let (ca, mut tasks) = (authority::create_authority(now()).unwrap(), JoinSet::new());
+    let ca = authority::create_authority(now()).unwrap();
+    let mut tasks = JoinSet::new();
     let server = start_server(enrol(&ca, AgentRole::Server).0, &mut tasks).await;
     let (agent, _) = enrol(&ca, AgentRole::Server);
     for lane in LANES.into_iter().filter(|lane| *lane != RpcLane::Enrolment) {
@@ -132,9 +135,10 @@ async fn enrolment_needs_tls() {
 
 #[tokio::test]
 async fn revocation_closes_open_connections() {
-    let (ca, mut tasks) = (authority::create_authority(now()).unwrap(), JoinSet::new());
-    let ((tls, server_key), (client, key)) =
-        (enrol(&ca, AgentRole::Server), enrol(&ca, client_role()));
+    let ca = authority::create_authority(now()).unwrap();
+    let mut tasks = JoinSet::new();
+    let (tls, server_key) = enrol(&ca, AgentRole::Server);
+    let (client, key) = enrol(&ca, client_role());
     let server = start_server(tls.clone(), &mut tasks).await;
     let connect =
         async || client.connect_rpc(TcpStream::connect(server).await.unwrap(), server).await;
@@ -151,8 +155,10 @@ async fn revocation_closes_open_connections() {
 
 #[tokio::test]
 async fn revocation_closes_outgoing_connections() {
-    let (ca, mut tasks) = (authority::create_authority(now()).unwrap(), JoinSet::new());
-    let ((tls, key), (caller, _)) = (enrol(&ca, AgentRole::Server), enrol(&ca, AgentRole::Server));
+    let ca = authority::create_authority(now()).unwrap();
+    let mut tasks = JoinSet::new();
+    let (tls, key) = enrol(&ca, AgentRole::Server);
+    let (caller, _) = enrol(&ca, AgentRole::Server);
     let server = start_server(tls, &mut tasks).await;
     let stream = TcpStream::connect(server).await.unwrap();
     let mut stream = caller.connect_rpc(stream, server).await.unwrap();
@@ -170,8 +176,10 @@ async fn revocation_closes_outgoing_connections() {
 
 #[tokio::test]
 async fn immediate_rotation_closes_open_connections() {
-    let (ca, mut tasks) = (authority::create_authority(now()).unwrap(), JoinSet::new());
-    let (tls, client) = (enrol(&ca, AgentRole::Server).0, enrol(&ca, client_role()).0);
+    let ca = authority::create_authority(now()).unwrap();
+    let mut tasks = JoinSet::new();
+    let tls = enrol(&ca, AgentRole::Server).0;
+    let client = enrol(&ca, client_role()).0;
     let server = start_server(tls.clone(), &mut tasks).await;
     let stream = TcpStream::connect(server).await.unwrap();
     let mut stream = client.connect_rpc(stream, server).await.unwrap();

@@ -38,7 +38,8 @@ async fn client_reconnects_after_server_restart() {
             http: None,
             enrolment: None,
         };
-        let (stop, mut server) = (CancellationToken::new(), JoinSet::new());
+        let stop = CancellationToken::new();
+        let mut server = JoinSet::new();
         server.spawn(serve(
             listener,
             AgentTls::default(),

@@ -109,7 +109,8 @@ impl ForwardCache {
     /// Returns a cache with the same answers, all expired. That includes those that running fetches
     /// still insert through `self`.
     pub(in crate::forward) fn to_expired(&self, keeps_recursors: bool, now: Now) -> Self {
-        let (entries, generation) = (Arc::clone(&self.entries), self.generation + 1);
+        let entries = Arc::clone(&self.entries);
+        let generation = self.generation + 1;
         let trusted_since = if keeps_recursors { self.trusted_since } else { generation };
         Self { entries, generation, trusted_since, recovered_ms: AtomicU64::new(now.0) }
     }

@@ -130,8 +130,8 @@ impl Forwarder {
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });
-        let (prober_shared, mut component) =
-            (Arc::clone(&shared), TaskSupervisor::new("recursor loop detection", &shared.stop));
+        let prober_shared = Arc::clone(&shared);
+        let mut component = TaskSupervisor::new("recursor loop detection", &shared.stop);
         shared.spawn(async move {
             while component
                 .run_and_back_off_on_panic(prober::run_prober(Arc::clone(&prober_shared)))

@@ -73,7 +73,9 @@ fn capture_metrics(action: impl FnOnce()) -> String {
 #[test]
 fn every_outcome_has_a_metric() {
     let answer = |rcode, stale| {
-        let (answers, authorities, additionals) = (vec![], vec![], vec![]);
+        let answers = vec![];
+        let authorities = vec![];
+        let additionals = vec![];
         UpstreamResult::Answered(Arc::new(UpstreamAnswer {
             rcode,
             answers,
@@ -82,7 +84,8 @@ fn every_outcome_has_a_metric() {
             stale_for: stale,
         }))
     };
-    let (yes, no) = (ResponseCode::NoError, ResponseCode::NXDomain);
+    let yes = ResponseCode::NoError;
+    let no = ResponseCode::NXDomain;
     let formatted = capture_metrics(|| {
         count_cache_miss(&answer(yes, None));
         count_cache_miss(&answer(no, None));

@@ -288,7 +288,8 @@ pub fn classify_fuzzed_reply(
     };
     let sent_query = encode_query(query, format, QueryEntropy { id, case_bits })?;
     let answer = |transport| classify_reply(&sent_query, transport, reply).into_answer();
-    let (over_udp, over_tcp) = (answer(QueryTransport::Udp), answer(QueryTransport::Tcp));
+    let over_udp = answer(QueryTransport::Udp);
+    let over_tcp = answer(QueryTransport::Tcp);
     Ok(FuzzedReply { query: sent_query.bytes, over_udp, over_tcp })
 }
 

@@ -124,10 +124,8 @@ fn replies_are_classified() {
     ];
     let mut formatted = String::new();
     for action in actions {
-        let (udp, tcp) = (
-            format_verdict(action, QueryTransport::Udp),
-            format_verdict(action, QueryTransport::Tcp),
-        );
+        let udp = format_verdict(action, QueryTransport::Udp);
+        let tcp = format_verdict(action, QueryTransport::Tcp);
         let tcp = if udp == tcp { String::new() } else { format!("; over TCP {tcp}") };
         writeln!(formatted, "{action:?}: {udp}{tcp}").unwrap();
     }
@@ -237,7 +235,8 @@ fn answer_keeps_order_and_drops_non_data_records() {
 fn rdata_passes_through_with_names_decompressed() {
     let signature =
         |covered: u8, signer: &[u8]| [&[0, covered], &[1; 16][..], signer, b"\x07"].concat();
-    let (pointer, name): (&[u8], &[u8]) = (b"\x01A\xc0\x10", b"\x01A\x07example\0");
+    let pointer: &[u8] = b"\x01A\xc0\x10";
+    let name: &[u8] = b"\x01A\x07example\0";
     let unchanged =
         |record_type: u16, data: &[u8]| (record_type, data.to_vec(), Some(data.to_vec()));
     let cases = [

@@ -132,7 +132,8 @@ impl AnswerContext<'_> {
             if answer.is_sampled {
                 break;
             }
-            let (label, index) = (instance_label(instance), answer.answers.len());
+            let label = instance_label(instance);
+            let index = answer.answers.len();
             let Some(name) = service_type.prepend_labels([label.as_bytes()].into_iter()) else {
                 observe(instance, InstanceOutcome::Unrepresentable);
                 continue;
@@ -173,7 +174,8 @@ pub(in crate::responder) fn build_instance_txt_rdata(
     let is_published = |key: &str| {
         config.settings.browsing_meta.iter().any(|it| it == "*" || it.eq_ignore_ascii_case(key))
     };
-    let (mut strings, mut bytes) = (Vec::new(), 0);
+    let mut strings = Vec::new();
+    let mut bytes = 0;
     for (key, value) in instance.service.meta.iter().filter(|(key, _)| is_published(key)) {
         let string = format!("{key}={value}");
         let is_key =

@@ -61,7 +61,8 @@ pub(in crate::responder) fn attach_glue_to_srv_records(answer: &mut Answer) {
         return;
     }
     // These map a lowercase owner name to the index of its RRset in `sets`.
-    let (mut addresses, mut txt_sets) = (BTreeMap::new(), BTreeMap::new());
+    let mut addresses = BTreeMap::new();
+    let mut txt_sets = BTreeMap::new();
     let mut sets: Vec<AdditionalSet> = Vec::new();
     for set in std::mem::take(&mut answer.additional_sets) {
         let (OwnerName::Named(owner), Some((_, data))) = (&set.owner, set.records.first()) else {

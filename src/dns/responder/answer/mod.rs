@@ -385,7 +385,8 @@ impl AnswerContext<'_> {
     ) -> (Vec<AnswerRecord>, Vec<AdditionalSet>) {
         let domain = self.domain();
         let ttl = self.config().settings.node_ttl;
-        let (mut records, mut glue) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut glue = Vec::new();
         for node in choose_name_servers(servers, rng) {
             let Some(name) = node_name(&node.name, domain) else { continue };
             let name = name.to_name().to_lowercase();

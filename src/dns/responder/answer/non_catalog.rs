@@ -55,7 +55,8 @@ impl AnswerContext<'_> {
 
     /// Returns the SOA record for a negative answer, with the zone's negative TTL (RFC 2308 §3).
     fn zone_soa(&self, zone: &StaticZone) -> Vec<AnswerRecord> {
-        let (set, ttl) = (zone.soa(), zone.negative_ttl());
+        let set = zone.soa();
+        let ttl = zone.negative_ttl();
         set.data()
             .iter()
             .map(|data| AnswerRecord::new(self.owner_name(zone.apex()), ttl, data.clone()))
@@ -199,7 +200,8 @@ impl AnswerContext<'_> {
     }
 
     fn resource_record(&self, record: &Record) -> ResourceRecord {
-        let (owner, ttl) = (self.owner_name(&record.name), Ttl(record.ttl));
+        let owner = self.owner_name(&record.name);
+        let ttl = Ttl(record.ttl);
         ResourceRecord { owner, ttl, data: record.data.clone().into() }
     }
 }

@@ -159,8 +159,8 @@ fn describe_upstream_result(result: &UpstreamResult, source: &str) -> String {
     match result {
         UpstreamResult::Answered(answer) => {
             let stale = answer.stale_for.map(|age| format!(", stale for {} s", age.as_secs()));
-            let (rcode, answers) =
-                (text::rcode_mnemonic(answer.rcode.into()), answer.answers.len());
+            let rcode = text::rcode_mnemonic(answer.rcode.into());
+            let answers = answer.answers.len();
             let answers = pluralize(answers, "answer");
             format!("{source} returned {rcode}, {answers}{}", stale.unwrap_or_default())
         }

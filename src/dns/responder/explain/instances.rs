@@ -135,7 +135,8 @@ impl VerdictExplainer<'_> {
             Verdict::OtherPort => (InstanceVerdict::OtherPort, describe_named_ports(instance)),
             Verdict::Critical => (InstanceVerdict::Critical, self.describe_worst_check(instance)),
             Verdict::Warning => {
-                let (check, key) = (self.describe_worst_check(instance), self.only_passing_key);
+                let check = self.describe_worst_check(instance);
+                let key = self.only_passing_key;
                 (InstanceVerdict::Warning, format!("{check}, and `{key}` is set"))
             }
             Verdict::BadAddress => (InstanceVerdict::Unspellable, BAD_ADDRESS_REASON.to_owned()),
@@ -157,7 +158,8 @@ impl VerdictExplainer<'_> {
             (HealthStatus::Passing, 1) => "its check passes".to_owned(),
             (HealthStatus::Passing, count) => format!("its {count} checks pass"),
             (HealthStatus::Warning | HealthStatus::Critical, _) => {
-                let (check, key) = (self.describe_worst_check(instance), self.only_passing_key);
+                let check = self.describe_worst_check(instance);
+                let key = self.only_passing_key;
                 format!("{check}, and `{key}` is not set")
             }
         };
@@ -327,7 +329,8 @@ pub(super) fn collect_records_per_instance<'k>(
     let mut events = events.into_iter().peekable();
     let mut eligible = Vec::with_capacity(instances.len());
     for instance in instances {
-        let (mut records, mut dropped) = (Vec::new(), None);
+        let mut records = Vec::new();
+        let mut dropped = None;
         while let Some((_, outcome)) = events.next_if(|(seen, _)| Arc::ptr_eq(seen, instance)) {
             match outcome {
                 InstanceOutcome::Included(index) => {
@@ -419,7 +422,8 @@ pub(super) fn describe_check(check: Option<&Arc<Check>>, now: Now) -> String {
     }
     let scope = if check.service.is_some() { "service" } else { "node" };
     let status = if check.is_in_first_run(now) { "starting" } else { check.status.as_str() };
-    let (id, output) = (shorten_for_display(check.id.as_str()), quote(&check.output));
+    let id = shorten_for_display(check.id.as_str());
+    let output = quote(&check.output);
     format!("{scope} check `{id}` is {status}{since}{output}")
 }
 

@@ -51,8 +51,9 @@ pub fn explain(
         Ok(question) => question,
         Err(QueryParseError::Ignored) => return None,
         Err(QueryParseError::Bad(query)) => {
-            let (header, section, edns) =
-                (query.header, query.question.as_ref(), query.edns.as_ref());
+            let header = query.header;
+            let section = query.question.as_ref();
+            let edns = query.edns.as_ref();
             let envelope = ResponseEnvelope { header, question: section, edns, incoming, context };
             let found = LookupTrace {
                 answer: Answer::empty(query.rcode),
@@ -62,7 +63,8 @@ pub fn explain(
             return Some(found.into_explanation(&envelope, rng));
         }
     };
-    let (section, edns) = (Some(&question.section), question.edns.as_ref());
+    let section = Some(&question.section);
+    let edns = question.edns.as_ref();
     let envelope =
         ResponseEnvelope { header: question.header, question: section, edns, incoming, context };
     let mut names = NameTrace::new(viewer);
@@ -112,7 +114,8 @@ impl LookupTrace {
         let encoded = encoded_answer::encode_answer(&answer, envelope.question, is_compressed);
         let report = Some(answer_report(&answer, dependency.as_ref(), envelope));
         let Ok(encoded) = encoded else {
-            let (names, message) = (names.into_reports(), Some(servfail_report(envelope)));
+            let names = names.into_reports();
+            let message = Some(servfail_report(envelope));
             return DnsExplanation { question, names, asks: Vec::new(), answer: report, message };
         };
         let mut out = Vec::new();
@@ -145,7 +148,8 @@ pub fn describe_question(incoming: &IncomingQuery<'_>) -> Option<(String, String
 }
 
 fn question_report(envelope: &ResponseEnvelope<'_>) -> QuestionReport {
-    let (header, section) = (envelope.header, envelope.question);
+    let header = envelope.header;
+    let section = envelope.question;
     let flags = [(header.recursion_desired, "rd"), (header.checking_disabled, "cd")];
     let set = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name.to_owned());
     QuestionReport {
@@ -281,7 +285,8 @@ impl WrittenMessage<'_> {
             }
         };
         let bytes = self.size_limits().bytes;
-        let (answers, authorities) = (parsed.answers.len(), parsed.authorities.len());
+        let answers = parsed.answers.len();
+        let authorities = parsed.authorities.len();
         add(
             "answers",
             self.encoded.answer_count(),

@@ -25,7 +25,8 @@ pub(super) struct NameTrace {
 
 impl LookupObserver for NameTrace {
     fn on_lookup(&mut self, answer_context: &AnswerContext<'_>, outcome: &LookupOutcome<'_>) {
-        let (target, view) = (answer_context.target, answer_context.context.view);
+        let target = answer_context.target;
+        let view = answer_context.context.view;
         let revision = match (&target.zone, &target.kind) {
             (MatchedZone::Static(_) | MatchedZone::Unloaded(_) | MatchedZone::Outside, _)
             | (_, NameKind::InDatacenter { .. }) => None,

@@ -168,7 +168,8 @@ fn no_instances_reason(view: &View, found: &ResolvedQuery, acl: &Authorizer) -> 
     let visible = service.instances.values().filter(|instance| instance.is_visible_to(acl));
     let verdicts: Vec<_> = visible.map(|instance| found.filter.exclusion(instance)).collect();
     let count = |verdict| verdicts.iter().filter(|found| **found == Some(verdict)).count();
-    let (critical, warning) = (count(Verdict::Critical), count(Verdict::Warning));
+    let critical = count(Verdict::Critical);
+    let warning = count(Verdict::Warning);
     if verdicts.is_empty() {
         NxDomainReason::Hidden
     } else if 0 < count(Verdict::Mesh) {
@@ -235,8 +236,8 @@ impl AnswerContext<'_> {
         executed: &PreparedQueryMatch<'_>,
         rng: &mut fastrand::Rng,
     ) -> Answer {
-        let (settings, is_client_specific) =
-            (self.prepared_query_settings(executed), executed.is_sorted_by_client_proximity());
+        let settings = self.prepared_query_settings(executed);
+        let is_client_specific = executed.is_sorted_by_client_proximity();
         let is_eligible =
             |instance: &&Arc<Instance>| self.is_selected_by_prepared_query(executed, instance);
         let Some(near) = &executed.near else {

@@ -32,7 +32,8 @@ fn parse_command(line: &str, has_query: bool) -> Command {
             let vec = [seconds.parse().unwrap(), 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0];
             let numbers = CoordinateValues { vec, error: 1.5, adjustment: 0.0, height: 0.0 };
             let coordinate = Coordinate::new(&numbers).unwrap();
-            let (node, segment) = (NodeName::new(node).unwrap(), String::new());
+            let node = NodeName::new(node).unwrap();
+            let segment = String::new();
             Command::UpdateCoordinate(Box::new(CoordinateUpdate { node, segment, coordinate }))
         }
         ["query", service, ref rest @ ..] => {
@@ -61,7 +62,8 @@ fn parse_command(line: &str, has_query: bool) -> Command {
                 locality: None,
             });
             let service = Some(test_service(name));
-            let (node, checks) = (NodeName::new(node).unwrap(), Vec::new());
+            let node = NodeName::new(node).unwrap();
+            let checks = Vec::new();
             Command::Register(Box::new(Registration {
                 node,
                 node_info: node_input,
@@ -76,7 +78,8 @@ fn parse_command(line: &str, has_query: bool) -> Command {
 /// Applies each line and records the answer for `q.query.consul`, marking cache hits. Also checks
 /// that a worker without a cache returns the same answer.
 fn check(lines: &str, expected: &Expect) {
-    let (mut catalog, mut text) = (Catalog::default(), String::new());
+    let mut catalog = Catalog::default();
+    let mut text = String::new();
     let config = Arc::new(ResponderConfig::new(test_config()));
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
     let bytes = build_query("q.query.consul", "A", &QueryOptions::default(), 7).unwrap();
@@ -178,14 +181,15 @@ fn large_service_is_ranked_once_per_second() {
     for (revision, line) in (1..).zip(lines.chain(["query web n3".to_owned()])) {
         let _ = apply(&mut catalog, Revision(revision), Now(0), &parse_command(&line, false));
     }
-    let (view, config) = (View::new(catalog), Arc::new(ResponderConfig::new(test_config())));
+    let view = View::new(catalog);
+    let config = Arc::new(ResponderConfig::new(test_config()));
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
     let bytes = build_query("q.query.consul", "A", &QueryOptions::default(), 7).unwrap();
     let incoming =
         IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source: client_address(5353) };
     for (now, should_be_cached) in [(1_000, false), (1_999, true), (2_000, false), (2_001, true)] {
-        let (context, mut reply) =
-            (QueryContext { now: Now(now), ..query_context(&view, &config) }, Vec::new());
+        let context = QueryContext { now: Now(now), ..query_context(&view, &config) };
+        let mut reply = Vec::new();
         let disposition = respond(&context, &incoming, &mut worker, &mut reply);
         let QueryDisposition::Reply(stats) = disposition else { panic!("no reply") };
         assert_eq!(stats.is_cached, should_be_cached, "at {now}");

@@ -46,7 +46,8 @@ impl ZoneImport {
     /// # Errors
     /// Returns a [`ZoneImportError`] if a record type is unsupported or a size limit is exceeded.
     pub fn new(zone: &StaticZone) -> Result<Self, ZoneImportError> {
-        let (mut records, mut bytes) = (Vec::new(), 0);
+        let mut records = Vec::new();
+        let mut bytes = 0;
         for (owner, set) in zone.rrsets().chain(zone.nsec_rrsets()) {
             for data in set.data() {
                 let (owner, record) = to_zone_record(&owner, set, data)?;
@@ -89,7 +90,8 @@ impl ZoneImport {
         receipt: UpdateReceipt,
     ) -> ZoneUpdate {
         let Self { apex, mut records } = self;
-        let (mut prerequisites, mut deletions) = (Vec::new(), Vec::new());
+        let mut prerequisites = Vec::new();
+        let mut deletions = Vec::new();
         for old in reset.records_at(&apex) {
             let is_same = |(owner, new): &(String, ZoneRecord)| {
                 *owner == apex && new.kind == old.kind && new.data == old.data
@@ -144,7 +146,8 @@ fn to_zone_record(
     set: &Rrset,
     data: &RData,
 ) -> Result<(String, ZoneRecord), ZoneImportError> {
-    let (owner, record_type) = (folded_name(owner), u16::from(set.record_type()));
+    let owner = folded_name(owner);
+    let record_type = u16::from(set.record_type());
     let mut wire = Vec::new();
     let mut encoder = BinEncoder::new(&mut wire);
     encoder.set_name_encoding(NameEncoding::Uncompressed);

@@ -80,7 +80,8 @@ impl LiveZone<'_> {
         for entry in view.nodes().filter(|entry| acl.can_read_node(&entry.node.name)) {
             self.visit_node(&entry.node, visit);
         }
-        let (mut visited_addr_names, mut truncated) = (HashSet::new(), None);
+        let mut visited_addr_names = HashSet::new();
+        let mut truncated = None;
         let policy = SelectionPolicy {
             prefer: PerService::default(),
             ..(*config.settings.selection).clone()
@@ -101,7 +102,8 @@ impl LiveZone<'_> {
     }
 
     fn visit_apex_ns_rrset(&self, visit: &mut impl FnMut(Vec<ResourceRecord>)) {
-        let (domain, servers) = (self.domain, resolve::name_server_nodes(self.context));
+        let domain = self.domain;
+        let servers = resolve::name_server_nodes(self.context);
         let mut names: Vec<_> = servers
             .iter()
             .filter(|_| self.can_use_datacenter_in_names())
@@ -150,7 +152,8 @@ impl LiveZone<'_> {
         visited_addr_names: &mut HashSet<Vec<u8>>,
         visit: &mut impl FnMut(Vec<ResourceRecord>),
     ) -> bool {
-        let (name, mut is_truncated) = (service.name.folded(), false);
+        let name = service.name.folded();
+        let mut is_truncated = false;
         for (NameFilters { tag, port_name }, instances) in service.instances_by_name() {
             let port_name = port_name.as_deref();
             let criteria =
@@ -176,8 +179,8 @@ impl LiveZone<'_> {
             let suffix: Vec<_> = ["service"].into_iter().chain(port_labels).collect();
             let tag_labels = tag.iter().flat_map(|tag| tag.split('.'));
             let plain: Vec<_> = tag_labels.chain([name]).chain(suffix.iter().copied()).collect();
-            let (service_label, protocol) =
-                (format!("_{name}"), format!("_{}", tag.unwrap_or("tcp")));
+            let service_label = format!("_{name}");
+            let protocol = format!("_{}", tag.unwrap_or("tcp"));
             let rfc2782 = self.name_in_domain(&[&[&*service_label, &*protocol], &*suffix].concat());
             let names: [(_, &[_]); _] = [
                 (self.name_in_domain(&plain), &[RecordType::A, RecordType::AAAA, RecordType::SRV]),

@@ -10,7 +10,8 @@ pub(super) fn matches_name_pattern(pattern: &str, zone: &str, name: &str) -> boo
     if pattern == "@" || pattern == "@." {
         return name == zone;
     }
-    let ((mut pattern, has_final_dot), (zone, _)) = (parse_labels(pattern), parse_labels(zone));
+    let (mut pattern, has_final_dot) = parse_labels(pattern);
+    let (zone, _) = parse_labels(zone);
     let (name, _) = parse_labels(name);
     let is_absolute = has_final_dot || pattern.ends_with(&zone);
     let labels = if is_absolute { Some(&*name) } else { name.strip_suffix(&*zone) };
@@ -41,7 +42,9 @@ enum PatternSymbol {
 /// Splits a name into labels and resolves escapes (RFC 1035 §5.1). Also returns whether it ends
 /// with a dot.
 fn parse_labels(text: &str) -> (Vec<Vec<PatternSymbol>>, bool) {
-    let (mut labels, mut label, mut rest) = (Vec::new(), Vec::new(), text.as_bytes());
+    let mut labels = Vec::new();
+    let mut label = Vec::new();
+    let mut rest = text.as_bytes();
     while let Some((&first, tail)) = rest.split_first() {
         rest = tail;
         match first {

@@ -72,7 +72,8 @@ impl ServedZones {
         view: &View,
         config: &Arc<ResponderConfig>,
     ) -> ServedZonesChange {
-        let (is_ready, stored) = (view.is_ready(), view.dynamic_zones());
+        let is_ready = view.is_ready();
+        let stored = view.dynamic_zones();
         let inputs =
             ServedZonesInputs { config: Arc::clone(config), is_ready, stored: stored.clone() };
         let before = self.inputs.replace(inputs);
@@ -174,12 +175,10 @@ impl ZoneCopy {
 /// Returns the initial NS and SOA records of a dynamic zone, based on those of the catalog's
 /// domain.
 pub(super) fn initial_apex_records(config: &ResponderConfig) -> Vec<ZoneRecord> {
-    let (domain, SoaTimers { refresh, retry, expire, min_ttl }) =
-        (config.main_domain(), config.settings.soa);
-    let (server, numbers) = (
-        canonical_wire_name(&domain.name_server),
-        [1, refresh, retry, expire, min_ttl].map(u32::to_be_bytes),
-    );
+    let domain = config.main_domain();
+    let SoaTimers { refresh, retry, expire, min_ttl } = config.settings.soa;
+    let server = canonical_wire_name(&domain.name_server);
+    let numbers = [1, refresh, retry, expire, min_ttl].map(u32::to_be_bytes);
     let soa = [&*server, &canonical_wire_name(&domain.hostmaster), numbers.as_flattened()].concat();
     let record = |(record_type, data): (RecordType, Vec<u8>)| ZoneRecord {
         kind: record_type.into(),

@@ -89,8 +89,8 @@ pub(super) fn authorize_transfer(
     context: &QueryContext<'_>,
 ) -> Result<PrimaryTask, PrimaryError> {
     ZoneSource::for_apex(&question.name, context)?;
-    let (zone, client) =
-        (folded_name(&question.name.to_name()), incoming.source.ip().to_canonical());
+    let zone = folded_name(&question.name.to_name());
+    let client = incoming.source.ip().to_canonical();
     let mut secondaries = context.config.primary.secondaries.iter();
     let refused = |cause| Err(PrimaryError::new(ResponseCode::Refused, cause));
     match signed {
@@ -172,8 +172,9 @@ fn transport_allows_one_reply_only(incoming: &IncomingQuery<'_>) -> bool {
 fn ixfr_client_serial(bytes: &[u8]) -> Option<u32> {
     let mut cursor = MessageCursor { bytes, offset: HEADER_BYTES };
     let _question = (cursor.read_name()?, cursor.read_u32()?);
-    let (_owner, record_type, _class_ttl_and_length) =
-        (cursor.read_name()?, cursor.read_u16()?, cursor.read_bytes(8)?);
+    let _owner = cursor.read_name()?;
+    let record_type = cursor.read_u16()?;
+    let _class_ttl_and_length = cursor.read_bytes(8)?;
     let _names = (cursor.read_name()?, cursor.read_name()?);
     if RecordType::from(record_type) == RecordType::SOA { cursor.read_u32() } else { None }
 }
@@ -210,11 +211,9 @@ impl<'a> TransferWriter<'a> {
         if let (None, Some(ResourceRecord { owner: OwnerName::Named(name), data, .. })) =
             (&self.warning, set.get(BIND_RRSET_RECORDS_MAX))
         {
-            let (name, count, record_type) = (
-                format_name(&name.to_name()),
-                set.len(),
-                type_mnemonic(data.to_rdata().record_type().into()),
-            );
+            let name = format_name(&name.to_name());
+            let count = set.len();
+            let record_type = type_mnemonic(data.to_rdata().record_type().into());
             self.warning = Some(format!(
                 "`{name}` has {count} {record_type} records: BIND refuses the zone without `max-records-per-type 0;`"
             ));

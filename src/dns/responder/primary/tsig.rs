@@ -62,7 +62,8 @@ pub(super) fn verify_signature<'k>(
     let record = TsigRecord::parse(MessageCursor { bytes, offset }).ok_or_else(|| {
         PrimaryError::new(ResponseCode::FormErr, "the TSIG record cannot be read")
     })?;
-    let (key_name, algorithm) = (folded_name(&record.key_name), folded_name(&record.algorithm));
+    let key_name = folded_name(&record.key_name);
+    let algorithm = folded_name(&record.algorithm);
     let mut reply_with = |key: Option<&TsigKeyConfig>, error: ResponseCode| {
         let last = TsigRecord { error: error.into(), other: Vec::new(), ..record.clone() };
         *signer = Some(TsigSigner { key: key.map(hmac_key), last, is_first: true });
@@ -86,7 +87,8 @@ pub(super) fn verify_signature<'k>(
     let secret = hmac_key(key);
     let expected =
         hmac::sign(&secret, &record.bytes_to_sign(&message, &record.encode_tsig_variables()));
-    let (sent, full) = (record.mac.len(), expected.as_ref().len());
+    let sent = record.mac.len();
+    let full = expected.as_ref().len();
     let length_message = || format!("the MAC has {sent} bytes instead of {full}");
     let Some(expected) = expected.as_ref().get(..sent).filter(|_| full / 2 <= sent) else {
         // RFC 8945 §5.2.2.1: a MAC that is too long, or less than half the full length, is a
@@ -106,10 +108,11 @@ pub(super) fn verify_signature<'k>(
             "the signature is wrong; the secrets may differ",
         );
     }
-    let (now, fudge) = (context.now.0 / 1_000, u64::from(record.fudge.min(TSIG_FUDGE_SECONDS)));
+    let now = context.now.0 / 1_000;
+    let fudge = u64::from(record.fudge.min(TSIG_FUDGE_SECONDS));
     if fudge < now.abs_diff(record.time) {
-        let (skew, direction) =
-            (now.abs_diff(record.time), if now < record.time { "ahead" } else { "behind" });
+        let skew = now.abs_diff(record.time);
+        let direction = if now < record.time { "ahead" } else { "behind" };
         return refuse(
             Some(key),
             ResponseCode::BADTIME,
@@ -195,8 +198,10 @@ impl TsigSigner {
 impl TsigRecord {
     fn parse(mut cursor: MessageCursor<'_>) -> Option<Self> {
         let key_name = cursor.read_name()?;
-        let (_kind, class, ttl, _length) =
-            (cursor.read_u16()?, cursor.read_u16()?, cursor.read_u32()?, cursor.read_u16()?);
+        let _kind = cursor.read_u16()?;
+        let class = cursor.read_u16()?;
+        let ttl = cursor.read_u32()?;
+        let _length = cursor.read_u16()?;
         let record = Self {
             key_name,
             algorithm: cursor.read_name()?,
@@ -211,7 +216,8 @@ impl TsigRecord {
     }
 
     fn to_bytes(&self) -> Vec<u8> {
-        let (id, error) = (self.original_id.to_be_bytes(), self.error.to_be_bytes());
+        let id = self.original_id.to_be_bytes();
+        let error = self.error.to_be_bytes();
         let data = [
             &*canonical_wire_name(&self.algorithm),
             &self.encode_time_and_fudge(),
@@ -238,8 +244,8 @@ impl TsigRecord {
 
     /// Returns the fields of this record that the MAC covers (RFC 8945 §4.3.3).
     fn encode_tsig_variables(&self) -> Vec<u8> {
-        let (key, algorithm) =
-            (canonical_wire_name(&self.key_name), canonical_wire_name(&self.algorithm));
+        let key = canonical_wire_name(&self.key_name);
+        let algorithm = canonical_wire_name(&self.algorithm);
         [
             &*key,
             &CLASS_AND_TTL,

@@ -46,7 +46,8 @@ pub(super) fn authorize_update(
         ));
     }
     ZoneSource::for_apex(&question.name, context)?;
-    let (apex, zone) = (question.name.to_name(), folded_name(&question.name.to_name()));
+    let apex = question.name.to_name();
+    let zone = folded_name(&question.name.to_name());
     if !context.config.primary.zones.contains(&zone) {
         return Err(refused_error(format!(
             "`{zone}` does not accept updates: it is not listed in `dns_zones`"
@@ -61,7 +62,8 @@ pub(super) fn authorize_update(
     let stored = context.view.dynamic_zone(&zone);
     let [required, updates] = parse_prerequisite_and_update_sections(&message, &apex)?
         .map(|section| match_case_of_stored_rdata(section, stored));
-    let (prerequisites, mut changes) = (parse_prerequisites(required)?, Vec::new());
+    let prerequisites = parse_prerequisites(required)?;
+    let mut changes = Vec::new();
     for updates in updates {
         let UpdateRecord { name, record, .. } = &updates;
         let allowed = restrict_to_allowed_types(permission, parse_change(&updates)?)
@@ -158,8 +160,10 @@ fn parse_prerequisite_and_update_sections(
 }
 
 fn read_record(cursor: &mut MessageCursor<'_>) -> Option<(Name, u16, ZoneRecord)> {
-    let (owner, kind, class, ttl) =
-        (cursor.read_name()?, cursor.read_u16()?, cursor.read_u16()?, cursor.read_u32()?);
+    let owner = cursor.read_name()?;
+    let kind = cursor.read_u16()?;
+    let class = cursor.read_u16()?;
+    let ttl = cursor.read_u32()?;
     let length = cursor.read_length_prefixed()?.len();
     let wire = decompress_rdata(kind, cursor.bytes, cursor.offset - length..cursor.offset)?;
     Some((
@@ -214,7 +218,8 @@ fn match_case_of_stored_rdata(
 fn parse_prerequisites(
     section: Vec<UpdateRecord>,
 ) -> Result<Vec<(String, UpdatePrerequisite)>, PrimaryError> {
-    let (mut all, mut sets) = (Vec::new(), BTreeMap::<_, BTreeSet<_>>::new());
+    let mut all = Vec::new();
+    let mut sets = BTreeMap::<_, BTreeSet<_>>::new();
     for UpdateRecord { name, class, record: ZoneRecord { kind, ttl, data, .. } } in section {
         match (class, ttl, data.is_empty()) {
             (CLASS_ANY, 0, true) => {

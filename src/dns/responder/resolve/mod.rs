@@ -272,7 +272,8 @@ pub(super) fn resolve_in_catalog<'k>(
     client: DnsClient,
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
-    let (view, acl) = (context.view, context.acl);
+    let view = context.view;
+    let acl = context.acl;
     match &target.kind {
         NameKind::Elsewhere => LookupOutcome::Refused(ExtendedErrorKind::NotAuthoritative),
         NameKind::Apex => LookupOutcome::Apex(name_server_nodes(context)),
@@ -350,7 +351,8 @@ pub(super) fn is_denied_by_acl<N>(
 /// Finds the node or service with an IP address. Nodes take precedence over services, and ties are
 /// broken by name to keep the answer stable.
 fn resolve_ip_in_catalog<'k>(context: &QueryContext<'k>, ip: IpAddr) -> LookupOutcome<'k> {
-    let (view, acl) = (context.view, context.acl);
+    let view = context.view;
+    let acl = context.acl;
     if let Some(entry) = view.nodes_by_ip(ip).find(|entry| acl.can_read_node(&entry.node.name)) {
         return LookupOutcome::NodeAt(&entry.node);
     }
@@ -363,7 +365,8 @@ fn resolve_ip_in_catalog<'k>(context: &QueryContext<'k>, ip: IpAddr) -> LookupOu
 
 /// Returns whether a node or service that the agent's token may read has an address in `network`.
 fn has_visible_address_in(context: &QueryContext<'_>, network: IpNet) -> bool {
-    let (view, acl) = (context.view, context.acl);
+    let view = context.view;
+    let acl = context.acl;
     view.nodes_in_network(network).any(|entry| acl.can_read_node(&entry.node.name))
         || view.services_in_network(network).any(|(name, node)| acl.can_read_instance(node, name))
 }

@@ -34,7 +34,10 @@ pub(super) fn resolve_service<'k>(
     if service.instances.values().any(|instance| criteria.makes_name_resolve(instance)) {
         return LookupOutcome::Instances(service);
     }
-    let (mut hidden, mut other_port, mut critical, mut warning) = (0, 0, 0, 0);
+    let mut hidden = 0;
+    let mut other_port = 0;
+    let mut critical = 0;
+    let mut warning = 0;
     for verdict in service.instances.values().filter_map(|instance| criteria.exclusion(instance)) {
         match verdict {
             Verdict::Hidden => hidden += 1,

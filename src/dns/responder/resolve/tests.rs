@@ -5,8 +5,10 @@ use crate::responder::tests::{query_context, test_config, view_with_instances};
 /// Checks whether `network` has a visible catalog address, first with an allow-all ACL and then
 /// with a deny-all ACL.
 fn check(network: &str, expected: (bool, bool)) {
-    let (view, config) = (view_with_instances(1), Arc::new(ResponderConfig::new(test_config())));
-    let (network, deny_all) = (network.parse().unwrap(), Authorizer::deny_all());
+    let view = view_with_instances(1);
+    let config = Arc::new(ResponderConfig::new(test_config()));
+    let network = network.parse().unwrap();
+    let deny_all = Authorizer::deny_all();
     let context = query_context(&view, &config);
     let for_all = has_visible_address_in(&context, network);
     let for_none = has_visible_address_in(&QueryContext { acl: &deny_all, ..context }, network);

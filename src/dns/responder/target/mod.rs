@@ -138,7 +138,8 @@ pub(super) fn classify_name<'a>(
     question: &'a QuestionSection<'_>,
     context: &QueryContext<'a>,
 ) -> Target<'a> {
-    let (name, config) = (&question.name, context.config);
+    let name = &question.name;
+    let config = context.config;
     let zone = MatchedZone::for_question(question, context);
     // RFC 9462 §6.1: never forward `resolver.arpa`. The recursor would advertise its own encrypted
     // endpoint, and clients that switched to it could no longer resolve catalog names.

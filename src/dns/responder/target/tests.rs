@@ -22,8 +22,9 @@ fn check(name: &str, expected: &str) {
             .unwrap();
     let qname = QName::parse(&query[12..]).unwrap();
     let question = QuestionSection { name: qname, qtype: RecordType::A, class: 1 };
-    let (view, config, zones) =
-        (View::not_ready(), Arc::new(ResponderConfig::new(config)), Arc::default());
+    let view = View::not_ready();
+    let config = Arc::new(ResponderConfig::new(config));
+    let zones = Arc::default();
     let context = QueryContext {
         view: &view,
         acl: &Authorizer::allow_all(),

@@ -92,7 +92,8 @@ pub(in crate::responder) fn is_served_apex_or_ancestor(
     name: &QName<'_>,
     context: &QueryContext<'_>,
 ) -> bool {
-    let (zones, trees) = (context.zones, [REVERSE4, REVERSE6]);
+    let zones = context.zones;
+    let trees = [REVERSE4, REVERSE6];
     context.config.has_apex_at_or_below(name)
         || trees.iter().any(|tree| QName::parse(tree).is_some_and(|it| it.ends_with(name.folded())))
         || !zones.is_empty() && zones.has_apex_at_or_below(&name.to_name())

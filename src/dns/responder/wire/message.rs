@@ -253,7 +253,8 @@ impl MessageWriter<'_> {
             scratch.order.clear();
             scratch.order.extend(0..count);
         }
-        let (weights, mut later_groups) = (encoded.weights(), encoded.priority_starts().iter());
+        let weights = encoded.weights();
+        let mut later_groups = encoded.priority_starts().iter();
         let mut group_end = 0;
         for index in 0..limit {
             let chosen = if is_shuffled {
@@ -328,7 +329,8 @@ impl MessageWriter<'_> {
     /// Writes each of the given additional sets that fits completely. Returns the number of records
     /// written, and whether all sets fit.
     fn write_additionals(&mut self, sets: &[usize]) -> (usize, bool) {
-        let (mut count, mut is_complete) = (0, true);
+        let mut count = 0;
+        let mut is_complete = true;
         for set in sets {
             let written =
                 self.write_additional_set(Glue { set_index: *set, is_for_target: false }, 0);

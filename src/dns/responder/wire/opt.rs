@@ -34,7 +34,8 @@ pub(in crate::responder) fn write_opt(
             let _ = std::io::Write::write_fmt(out, format_args!("{ede}"));
         });
     }
-    let (config, options) = (envelope.context.config, &edns.options);
+    let config = envelope.context.config;
+    let options = &edns.options;
     if options.wants_server_id && config.settings.enable_identity {
         write_option(out, OPTION_SERVER_ID, |out| {
             let name = config.node.as_str().as_bytes();
@@ -42,7 +43,8 @@ pub(in crate::responder) fn write_opt(
         });
     }
     if let Some(client_cookie) = options.cookie {
-        let (context, source) = (envelope.context, envelope.incoming.source.ip());
+        let context = envelope.context;
+        let source = envelope.incoming.source.ip();
         let server_cookie =
             cookie::generate_cookie(client_cookie, source, context.now, context.cookie_secret);
         write_option(out, OPTION_COOKIE, |out| out.extend_from_slice(&server_cookie));

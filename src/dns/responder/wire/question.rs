@@ -208,7 +208,8 @@ fn read_header(cursor: &mut MessageCursor<'_>) -> Option<(QueryHeader, SectionCo
     }
     let opcode = OpCode::from_u8(u8::try_from(flags >> 11 & 0xF).unwrap_or_default());
     let is_set = |bit: u16| opcode == OpCode::Query && flags & bit != 0;
-    let (recursion_desired, checking_disabled) = (is_set(FLAG_RD), is_set(FLAG_CD));
+    let recursion_desired = is_set(FLAG_RD);
+    let checking_disabled = is_set(FLAG_CD);
     let header = QueryHeader { id, opcode, recursion_desired, checking_disabled };
     Some((header, SectionCounts { questions, answers_and_authorities, additionals }))
 }
@@ -328,7 +329,8 @@ fn read_options(data: &[u8]) -> Option<ClientEdnsOptions<'_>> {
     let mut cursor = MessageCursor { bytes: data, offset: 0 };
     let mut options = ClientEdnsOptions::default();
     while cursor.offset < data.len() {
-        let (code, length) = (cursor.read_u16()?, cursor.read_u16()?);
+        let code = cursor.read_u16()?;
+        let length = cursor.read_u16()?;
         let value = cursor.read_bytes(usize::from(length))?;
         match code {
             OPTION_COOKIE if cookie::has_valid_cookie_length(value) => {

@@ -133,7 +133,8 @@ fn error_count_is_limited() {
 fn truncated_or_corrupt_files_never_panic() {
     let dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/zones");
     let mut random = fastrand::Rng::with_seed(3);
-    let (mut good, mut bad) = (0, 0);
+    let mut good = 0;
+    let mut bad = 0;
     for entry in fs_err::read_dir(dir).unwrap() {
         let Ok(text) = fs_err::read(entry.unwrap().path()) else { continue };
         for round in 0..100 {

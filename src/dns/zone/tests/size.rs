@@ -27,7 +27,8 @@ fn lookup_cost_is_independent_of_zone_size() {
             (answer, probes::take())
         })
     };
-    let (few, many) = (costs(10), costs(scaled(20_000, 1_000_000)));
+    let few = costs(10);
+    let many = costs(scaled(20_000, 1_000_000));
     assert_eq!(few, many);
     // Each label below the apex that is visited costs one hash map lookup. A label that is not
     // found costs one more, to check for a wildcard.

@@ -90,7 +90,8 @@ fn enumerate_all(length: u32) {
 fn enumerate(setup: &Setup, length: u32) -> BTreeMap<&'static str, (u64, String)> {
     let mut violations = BTreeMap::new();
     let mut level = vec![(World::new(setup), 1, String::new())];
-    let (mut verdicts, mut sequences) = (BTreeMap::new(), 0);
+    let mut verdicts = BTreeMap::new();
+    let mut sequences = 0;
     for _ in 0..length {
         let mut next = BTreeMap::new();
         for ((before, count, path), event) in
@@ -101,7 +102,8 @@ fn enumerate(setup: &Setup, length: u32) -> BTreeMap<&'static str, (u64, String)
             // The next event comes either before or after the agent has reacted.
             for (pause, mark) in [(SHORT_PAUSE, ","), (SETTLED, ";")] {
                 result = result.and_then(|()| world.wait(pause, setup));
-                let (key, path) = (format!("{world:?}"), format!("{path}{event:?}{mark} "));
+                let key = format!("{world:?}");
+                let path = format!("{path}{event:?}{mark} ");
                 let check = || world.clone().check_final_state(setup);
                 sequences += count;
                 match result.and_then(|()| *verdicts.entry(key.clone()).or_insert_with(check)) {
@@ -334,10 +336,12 @@ impl World {
 
     /// Decides as the monitor does, which continues at once after an action.
     fn decide(&mut self, setup: &Setup) -> Verdict {
-        let (before, (interfaces, sources)) = (self.advertised(), &self.machine.observe(setup));
+        let before = self.advertised();
+        let (interfaces, sources) = &self.machine.observe(setup);
         let Some(agent) = &mut self.agent else { return Ok(()) };
         let choice = AddressChoice { config: &setup.config, interfaces, sources };
-        let (is_only_voter, has_peers) = (setup.is_only_voter(), setup.role != Role::Alone);
+        let is_only_voter = setup.is_only_voter();
+        let has_peers = setup.role != Role::Alone;
         let mut results = ProbeResults::default();
         let action = loop {
             let host =
@@ -381,7 +385,8 @@ impl World {
 
     fn check_final_state(mut self, setup: &Setup) -> Verdict {
         self.wait(SETTLED, setup)?;
-        let (advertised, machine) = (self.advertised(), self.machine.clone());
+        let advertised = self.advertised();
+        let machine = self.machine.clone();
         if setup.rule == Rule::BehindNat {
             return if advertised == Some(PUBLIC) {
                 Ok(())

@@ -60,7 +60,8 @@ impl DatacenterRouter {
         dialer: TcpDialer,
         stop: CancellationToken,
     ) -> Self {
-        let (local, hold_timeout) = (config.datacenter.clone(), config.settings.leader_hold);
+        let local = config.datacenter.clone();
+        let hold_timeout = config.settings.leader_hold;
         let joins_wan = !config.join_wan.has_no_join_addresses();
         let primary = config
             .remote_primary_datacenter()
@@ -102,7 +103,8 @@ impl DatacenterRouter {
     /// join addresses are configured but no remote datacenter has been discovered yet, returns
     /// `true` for every name except the local datacenter's.
     pub(crate) fn is_remote_datacenter(&self, folded: &str) -> bool {
-        let (local, entries) = (&self.0.local, self.0.entries.load());
+        let local = &self.0.local;
+        let entries = self.0.entries.load();
         let is_waiting =
             || self.0.joins_wan && entries.iter().all(|entry| entry.area.datacenter == *local);
         folded != local.folded()

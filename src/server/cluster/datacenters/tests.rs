@@ -29,7 +29,8 @@ fn coordinate_at(milliseconds: f64) -> Coordinate {
 
 #[test]
 fn datacenters_are_sorted_by_rtt() {
-    let (config, stop) = (Config::new(false), CancellationToken::new());
+    let config = Config::new(false);
+    let stop = CancellationToken::new();
     let router =
         DatacenterRouter::new(&config, Arc::new(NullTransport), TcpDialer::default(), stop);
     let names = |router: &DatacenterRouter| -> Vec<String> {

@@ -19,7 +19,8 @@ pub(super) async fn find_instances(provider: &AwsProvider) -> Result<Vec<SeedAdd
     let endpoint = provider.endpoint.clone().unwrap_or_else(|| default_endpoint(&region));
     let url = Url::parse(&endpoint).map_err(|error| format!("`endpoint` is invalid: {error}"))?;
     let client = build_client(&url, ProxyUse::FromEnvironment, None).await?;
-    let (mut seeds, mut next_token) = (Vec::new(), None::<String>);
+    let mut seeds = Vec::new();
+    let mut next_token = None::<String>;
     for _ in 0..PAGES_MAX {
         let body = encode_form(provider, next_token.as_deref());
         let unsigned = Ec2Request { host: url.authority(), region: &region, body: &body };

@@ -185,7 +185,8 @@ fn read_section(variable: &str, file_name: &str, section: &str) -> Option<String
         Some(path) => PathBuf::from(path),
         None => PathBuf::from(read_env("HOME")?).join(".aws").join(file_name),
     };
-    let (text, header) = (fs_err::read_to_string(path).ok()?, format!("[{section}]"));
+    let text = fs_err::read_to_string(path).ok()?;
+    let header = format!("[{section}]");
     let mut lines = text.lines().map(str::trim);
     lines.find(|line| line.starts_with(&header))?;
     Some(lines.take_while(|line| !line.starts_with('[')).collect::<Vec<_>>().join("\n"))

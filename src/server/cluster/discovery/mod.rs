@@ -189,7 +189,8 @@ mod tests {
     #[test]
     fn interval_doubles_up_to_the_retry_interval() {
         let intervals = |min, jitter| {
-            let (min, max) = (Duration::from_secs(min), Duration::from_secs(30));
+            let min = Duration::from_secs(min);
+            let max = Duration::from_secs(30);
             [0, 1, 2, 3, 4, u32::MAX]
                 .map(|doublings| QueryPacing { doublings, jitter }.interval(min, max).as_millis())
         };

@@ -160,7 +160,8 @@ impl AuditLog {
         work: impl FnOnce(&mut AuditStore) -> T + Send + 'static,
     ) -> Option<T> {
         let mut store = Arc::clone(&self.store).lock_owned().await;
-        let (auditor, peers) = (Arc::clone(&self.auditor), self.proposer.cluster_status().peers);
+        let auditor = Arc::clone(&self.auditor);
+        let peers = self.proposer.cluster_status().peers;
         let result = spawn_blocking(move || {
             store.load_once();
             store.track_servers(peers.into_iter().map(|it| it.node).collect(), clock::now());
@@ -182,7 +183,8 @@ impl ClusterDiagnostics {
         // Resolve the default token here, because the other servers' may differ.
         let secret = tokens.token_secret_for_principal(caller);
         let remote = secret.map_or(RemotePrincipal::Anonymous, RemotePrincipal::Token);
-        let (request, now) = (DiagnosticsRequest::Audit(query.clone(), remote), clock::now());
+        let request = DiagnosticsRequest::Audit(query.clone(), remote);
+        let now = clock::now();
         let ((mut all, mut unanswered), own) = tokio::join!(
             biased;
             self.query_all_servers::<VisibleRecords>(&self.node, &request),

@@ -53,11 +53,13 @@ impl SegmentedLog {
         files.sort();
         let mut loaded = VecDeque::new();
         for (_, path) in &files {
-            let (lines, mut summary) = (fs_err::read(path)?, RecordSummary::default());
+            let lines = fs_err::read(path)?;
+            let mut summary = RecordSummary::default();
             parse_lines(&lines).for_each(|(record, _)| summary.add(&record));
             // A crash may have torn the last line, which must not damage the next.
             let unsaved = Vec::from_iter(lines.last().filter(|it| **it != b'\n').map(|_| b'\n'));
-            let (path, saved_bytes) = (Some((*path).clone()), lines.len() as u64);
+            let path = Some((*path).clone());
+            let saved_bytes = lines.len() as u64;
             loaded.push_back(Segment { path, summary, saved_bytes, unsaved });
         }
         self.next_number = files.last().map_or(1, |(number, _)| number.saturating_add(1));

@@ -71,7 +71,8 @@ impl AuditStore {
     }
 
     pub(super) fn add_queued(&mut self, swap_queue: impl Fn(AuditCategory, &mut QueuedRecords)) {
-        let (span_max, mut latest) = (self.segment_span_max(), self.settings.started);
+        let span_max = self.segment_span_max();
+        let mut latest = self.settings.started;
         for ((log, repeats), batch) in self.logs.iter_mut().zip(&mut self.batches) {
             swap_queue(log.category, batch);
             // This frees the buffer after a flood.
@@ -138,9 +139,11 @@ impl AuditStore {
         mut is_visible: impl FnMut(&AuditRecord) -> bool,
     ) -> AuditReport {
         self.write_repeats(now);
-        let (server, cutoff) = (&self.settings.server, now.before(self.settings.retention));
+        let server = &self.settings.server;
+        let cutoff = now.before(self.settings.retention);
         let mut gaps = self.index.gaps.clone();
-        let (began, expired) = (self.index.began.0, cutoff.max(self.index.expired.0));
+        let began = self.index.began.0;
+        let expired = cutoff.max(self.index.expired.0);
         gaps.push(if expired < began {
             AuditGap::new(server, GapCause::NotStarted, began)
         } else {

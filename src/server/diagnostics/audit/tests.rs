@@ -75,7 +75,9 @@ fn pages_return_each_record_once() {
     let key = |number: u64| format!("{number:01000}");
     add(&mut store, Keys, (0..5_000).map(|it| record(&key(2 * it), it / 7)));
     add(&mut store, Policies, (0..3_000).map(|it| record(&key(2 * it + 1), it / 3)));
-    let (mut query, mut pages, mut targets) = (AuditQuery::default(), 0, Vec::new());
+    let mut query = AuditQuery::default();
+    let mut pages = 0;
+    let mut targets = Vec::new();
     loop {
         let page = store.read(&query, second(2_000), |_| true);
         targets.extend(page.records.into_iter().map(|it| it.change.target));
@@ -155,7 +157,8 @@ fn period_that_expired_under_a_wrong_clock_is_named() {
 #[test]
 fn records_wait_in_memory_while_the_disk_is_unusable() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, moved) = (dir.path().join("audit"), dir.path().join("moved"));
+    let path = dir.path().join("audit");
+    let moved = dir.path().join("moved");
     let mut store = open(dir.path(), 1, 0);
     add(&mut store, Keys, [record("a", 1)]);
     store.save(false).unwrap();

@@ -27,7 +27,8 @@ pub(super) enum HistoryRecord {
 impl HistoryRecord {
     /// Appends the record's line, and returns its length.
     pub(super) fn encode(&self, lines: &mut Vec<u8>) -> usize {
-        let (start, mut json) = (lines.len(), Vec::with_capacity(LINE_BYTES_TYPICAL));
+        let start = lines.len();
+        let mut json = Vec::with_capacity(LINE_BYTES_TYPICAL);
         // Writing to a `Vec` cannot fail.
         let _ = serde_json::to_writer(&mut json, self);
         // The line break comes first, so that a torn write does not damage the next record.
@@ -52,7 +53,8 @@ pub(super) fn read_records(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         metadata => metadata?.len(),
     };
-    let (mut reader, mut line) = (BufReader::new(File::open(path)?.take(size)), Vec::new());
+    let mut reader = BufReader::new(File::open(path)?.take(size));
+    let mut line = Vec::new();
     while 0 < reader.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)? {
         if !line.trim_ascii().is_empty() {
             visit(HistoryRecord::decode(&line), line.len());

@@ -171,7 +171,8 @@ impl TimelineRecorder {
     }
 
     async fn load(&self) -> Mutex<RecorderState> {
-        let (path, bytes_max) = (self.path.clone(), self.bytes_max / 4);
+        let path = self.path.clone();
+        let bytes_max = self.bytes_max / 4;
         let loaded = spawn_blocking(move || RecorderState::load(path.as_deref(), bytes_max)).await;
         let (state, [catalog, members]) =
             loaded.unwrap_or_else(|_| RecorderState::load(None, bytes_max));
@@ -191,7 +192,8 @@ impl TimelineRecorder {
                 .raise(ProblemSource::History, AgentProblem::warning("history", &cause, next_step));
             return stop.cancelled().await;
         }
-        let (mut has_failed, mut is_final) = (false, false);
+        let mut has_failed = false;
+        let mut is_final = false;
         while !is_final {
             let delay = if has_failed { RETRY_DELAY } else { SAVE_INTERVAL };
             is_final = timeout(delay, stop.cancelled()).await.is_ok();

@@ -36,7 +36,8 @@ impl TimelineRecorder {
     pub(super) async fn track_problems(&self, handle: &RunningAgentHandle) {
         loop {
             let _ = timeout(POLL_INTERVAL, self.dismissed.notified()).await;
-            let (view, now) = (self.reader.load_full(), clock::now());
+            let view = self.reader.load_full();
+            let now = clock::now();
             let is_missing = |it: &LookupName| {
                 !it.is_query
                     && (it.missing_tag.is_some() || view.service(it.name.folded()).is_none())
@@ -123,7 +124,8 @@ impl TimelineRecorder {
 /// so the result is `None`.
 fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
     let cluster = Some(handle.proposer.cluster_status()).filter(|it| it.leader.is_some())?;
-    let (view, acl) = (handle.reader.load_full(), Authorizer::allow_all());
+    let view = handle.reader.load_full();
+    let acl = Authorizer::allow_all();
     let summary = ClusterSummary::collect(handle, &cluster, &handle.identity.node, &view, &acl);
     let lost = summary.lost.iter().map(|(node, it)| ServiceEvent {
         kind: if it.vanished_from.is_some() { EventKind::Problem } else { EventKind::Crashed },
@@ -162,7 +164,8 @@ fn find_vanished_names(
     let mut names = BTreeMap::new();
     for ConsumerRecord { name, consumer, age } in lookups {
         let Some(removal) = store.find_vanishing(&name.name) else { continue };
-        let (age, absence) = (age.unwrap_or_default(), now.since(removal.at.time));
+        let age = age.unwrap_or_default();
+        let absence = now.since(removal.at.time);
         let grace = match consumer.via {
             LookupProtocol::Dns => DNS_GRACE,
             LookupProtocol::Http => HTTP_GRACE,
@@ -210,11 +213,13 @@ fn find_vanished_tags(
     now: Now,
 ) -> Vec<ServiceNotice> {
     let requested = lookups.into_iter().filter_map(|ConsumerRecord { name, age, .. }| {
-        let (tag, age) = (name.missing_tag?, age?);
+        let tag = name.missing_tag?;
+        let age = age?;
         let absence = now.since(withdrawn.withdrawn_at(&name.name, &tag)?);
         is_still_requested(age, absence, DNS_GRACE).then_some((name.name, tag))
     });
-    let (acl, policy) = (&Authorizer::allow_all(), &*settings.selection);
+    let acl = &Authorizer::allow_all();
+    let policy = &*settings.selection;
     let only_passing = settings.only_passing;
     let notices = requested.collect::<BTreeSet<_>>().into_iter().filter_map(|(name, tag)| {
         let entry = view.service(name.folded())?;

@@ -41,9 +41,12 @@ impl RecorderState {
     pub(super) fn load(path: Option<&Path>, bytes_max: usize) -> (Self, [Vec<HistoryEntry>; 2]) {
         let mut state =
             Self { store: TimelineStore::new(bytes_max), needs_rewrite: true, ..Self::default() };
-        let (mut catalog, mut members) = (Vec::new(), Vec::new());
+        let mut catalog = Vec::new();
+        let mut members = Vec::new();
         // The file is in chronological order, so intact lines enclose the time of a damaged one.
-        let (mut latest, mut is_damaged, mut gaps) = (Now(0), false, Vec::new());
+        let mut latest = Now(0);
+        let mut is_damaged = false;
+        let mut gaps = Vec::new();
         let visit = |record, bytes| {
             let time = match record {
                 Some(HistoryRecord::Event(event)) => {
@@ -71,7 +74,8 @@ impl RecorderState {
             && latest == Now(0)
             && let Some(path) = path
         {
-            let (mut aside, mut copies) = (path.with_extension("damaged"), 1);
+            let mut aside = path.with_extension("damaged");
+            let mut copies = 1;
             while aside.exists() {
                 copies += 1;
                 aside = path.with_extension(format!("damaged.{copies}"));

@@ -33,7 +33,8 @@ impl CatalogAge {
     pub(super) fn new(reader: &ViewReader, proposer: Option<Arc<dyn Proposer>>) -> Self {
         let load_due = Instant::now() + STORED_CATALOG_WAIT_MAX - LOAD_GRACE;
         let load_deadline = OnceLock::new();
-        let (age_ms, measured_at) = (AtomicU64::new(0), AtomicU64::new(u64::MAX));
+        let age_ms = AtomicU64::new(0);
+        let measured_at = AtomicU64::new(u64::MAX);
         Self { reader: reader.clone(), proposer, age_ms, measured_at, load_due, load_deadline }
     }
 

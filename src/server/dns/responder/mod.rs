@@ -100,7 +100,8 @@ impl DnsResponder {
             }
         };
         let cookie_secret = CookieSecret(rng.u128(..).to_ne_bytes());
-        let (node, seed) = (config.node.clone(), rng.u64(..));
+        let node = config.node.clone();
+        let seed = rng.u64(..);
         let config = Arc::new(ArcSwap::from_pointee(build_responder_config(config, &forwarder)));
         let cache = servers.as_ref().map(|servers| servers.cache.clone());
         Self {
@@ -129,7 +130,8 @@ impl DnsResponder {
         let is_awaiting_refresh =
             self.fetcher.servers().is_some_and(|it| it.cache.is_awaiting_first_refresh());
         let local = self.overlay.unsynced_local_view();
-        let (mut view, now) = (self.reader.load(), clock::now());
+        let mut view = self.reader.load();
+        let now = clock::now();
         let (age, baseline) = match self.fetcher.servers() {
             Some(servers) => servers.cache.age_and_outage_baseline(),
             None => (self.age.get(now), None),
@@ -340,7 +342,9 @@ pub(super) fn write_servfail(query: &[u8], out: &mut Vec<u8>) -> QueryDispositio
     let Some([id_high, id_low, flags, ..]) = query.get(..12) else {
         return QueryDisposition::Ignore;
     };
-    let (response, opcode_and_rd, code) = (0x80, flags & 0x79, 2);
+    let response = 0x80;
+    let opcode_and_rd = flags & 0x79;
+    let code = 2;
     out.clear();
     out.extend([*id_high, *id_low, response | opcode_and_rd, code, 0, 0, 0, 0, 0, 0, 0, 0]);
     QueryDisposition::Reply(AnswerStats {

@@ -38,10 +38,13 @@ async fn new_responder(tokens: impl TokenResolver, recursors: Vec<Recursor>) -> 
     let forwarder = Arc::new(Forwarder::new(&forward, Vec::new(), 1, 1).await.unwrap());
     let (publisher, reader) = view_channel();
     publisher.publish_and_wake_all(View::new(Catalog::default()));
-    let (datacenter, node) = (Datacenter::new("dc1").unwrap(), NodeName::new("n1").unwrap());
-    let (config, mut rng) = (DnsConfig::new(datacenter, node), fastrand::Rng::with_seed(1));
-    let (catalog, tokens, zones) =
-        (DnsCatalog::from(&reader), Arc::new(tokens), ZoneSet::default());
+    let datacenter = Datacenter::new("dc1").unwrap();
+    let node = NodeName::new("n1").unwrap();
+    let config = DnsConfig::new(datacenter, node);
+    let mut rng = fastrand::Rng::with_seed(1);
+    let catalog = DnsCatalog::from(&reader);
+    let tokens = Arc::new(tokens);
+    let zones = ZoneSet::default();
     DnsResponder::new(catalog, tokens, config, zones, forwarder, &mut rng)
 }
 
@@ -86,7 +89,8 @@ async fn panic_is_answered_with_servfail() {
     let bytes = responder::build_query("example.com", "A", &QueryOptions::default(), 7).unwrap();
     let source = SocketAddr::from(([127, 0, 0, 1], 53));
     let incoming = IncomingQuery { bytes: &bytes, transport: DnsTransport::Udp, source };
-    let (mut worker, mut reply) = (responder.new_worker(), Vec::new());
+    let mut worker = responder.new_worker();
+    let mut reply = Vec::new();
     let outgoing = responder.respond(
         &responder.snapshot(),
         &PanickingUpstream,

@@ -56,7 +56,8 @@ pub(in crate::dns) fn new_handler(catalog: DnsCatalog, config: DnsConfig) -> Dns
     // The future is ready immediately, because there are no recursor host names to resolve.
     let forwarder = Forwarder::new(&ForwardConfig::default(), Vec::new(), 1, 1).now_or_never();
     let forwarder = forwarder.unwrap().unwrap();
-    let (tokens, forwarder) = (Arc::new(AclsDisabled), Arc::new(forwarder));
+    let tokens = Arc::new(AclsDisabled);
+    let forwarder = Arc::new(forwarder);
     let mut rng = fastrand::Rng::with_seed(1);
     let responder =
         DnsResponder::new(catalog, tokens, config, ZoneSet::default(), forwarder, &mut rng);
@@ -78,7 +79,8 @@ impl TestServer {
             DnsCatalog::Local(reader.clone(), others, None),
             dns_config(datacenter, "s1"),
         );
-        let (catalog, is_up) = (Mutex::default(), watch::Sender::new(true));
+        let catalog = Mutex::default();
+        let is_up = watch::Sender::new(true);
         let server =
             Self { catalog, publisher, reader, handler, is_up, calls: AtomicUsize::new(0) };
         server.apply(serde_json::json!({"op": "reap_tombstones", "revision": 0}));
@@ -164,7 +166,8 @@ impl TestAgent {
         };
         let cache =
             CatalogCache::new(Arc::new(LoopbackTransport(Arc::clone(server))), route, options);
-        let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
+        let stop = CancellationToken::new();
+        let mut tasks = JoinSet::new();
         tasks.spawn(cache.clone().run(stop.clone()));
         let handler = new_handler(DnsCatalog::Cached(cache), config);
         Self { handler, stop, tasks }
@@ -197,7 +200,8 @@ impl TestAgent {
         options: &QueryOptions,
     ) -> (&'static str, Vec<u8>) {
         let bytes = responder::build_query(name, qtype, options, 7).unwrap();
-        let (transport, source) = (DnsTransport::Udp, SocketAddr::from(([127, 0, 0, 1], 5353)));
+        let transport = DnsTransport::Udp;
+        let source = SocketAddr::from(([127, 0, 0, 1], 5353));
         let incoming = IncomingQuery { bytes: &bytes, transport, source };
         let (reply, is_deferred) = self.handler.exchange(&incoming).await.unwrap();
         (if is_deferred { " asks a server" } else { "" }, reply)

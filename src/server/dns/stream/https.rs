@@ -86,9 +86,11 @@ impl DnsStreamService {
                 Ok(connection) => connection,
                 Err(reason) => return reason.log_and_count(client),
             };
-        let (buffered, is_blocked) = (&BufferedBytes::new(&slot), &is_blocked);
+        let buffered = &BufferedBytes::new(&slot);
+        let is_blocked = &is_blocked;
         let exchange = |(request, responder): (Request<RecvStream>, _)| async move {
-            let ((head, body), share) = (request.into_parts(), &mut buffered.track_stream());
+            let (head, body) = request.into_parts();
+            let share = &mut buffered.track_stream();
             let body = TimeoutKind::PartialMessage
                 .with_timeout(DNS_TCP_MESSAGE_TIMEOUT, read_body(body, share))
                 .await?;

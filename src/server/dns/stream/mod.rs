@@ -71,7 +71,8 @@ pub(crate) fn start_listeners(
     connections_max: usize,
 ) -> StreamServer {
     let slots = ConnectionSlots::new(connections_max, connections_max.div_ceil(2));
-    let (service, mut tasks) = (Arc::new(DnsStreamService::new(handler, slots)), JoinSet::new());
+    let service = Arc::new(DnsStreamService::new(handler, slots));
+    let mut tasks = JoinSet::new();
     for listener in plain {
         tasks.spawn(serve_listener(listener, None, Arc::clone(&service)));
     }
@@ -136,7 +137,8 @@ async fn serve_listener(
             // If the connection limits are reached and no idle connection can be evicted, close the
             // new connection. The client may retry.
             if let Some(slot) = service.try_admit_connection(client) {
-                let (tls, service) = (tls.clone(), Arc::clone(&service));
+                let tls = tls.clone();
+                let service = Arc::clone(&service);
                 connections.spawn(async move {
                     serve_tcp_connection(stream, tls, client, &service, &slot)
                         .await

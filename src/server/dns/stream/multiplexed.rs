@@ -30,7 +30,8 @@ pub(super) async fn serve<S: MultiplexedConnection, F: Future<Output = Result<()
     slot: &ConnectionSlot,
     stop: &CancellationToken,
 ) -> CloseReason {
-    let (mut in_flight, mut reason) = (FuturesUnordered::new(), None);
+    let mut in_flight = FuturesUnordered::new();
+    let mut reason = None;
     loop {
         if in_flight.is_empty() {
             match reason {

@@ -47,7 +47,8 @@ impl QuicListener {
     /// # Errors
     /// Returns an error if the OS rejects the socket options that QUIC needs.
     pub(crate) fn new(socket: UdpSocket, tls: &AgentTls) -> io::Result<Self> {
-        let (config, runtime) = (Some(build_quic_server_config(tls)?), Arc::new(TokioRuntime));
+        let config = Some(build_quic_server_config(tls)?);
+        let runtime = Arc::new(TokioRuntime);
         let endpoint = Endpoint::new(EndpointConfig::default(), config, socket, runtime)?;
         Ok(Self { endpoint, tls: tls.clone() })
     }
@@ -68,7 +69,8 @@ impl QuicListener {
                 // `retry` only fails if the client has already responded to a Retry packet.
                 let _ = incoming.retry();
             } else if let Some(slot) = service.try_admit_connection(client) {
-                let (connecting, service) = (self.accept(incoming), Arc::clone(&service));
+                let connecting = self.accept(incoming);
+                let service = Arc::clone(&service);
                 connections.spawn(async move {
                     serve_quic_connection(connecting, client, &service, &slot)
                         .await

@@ -46,7 +46,8 @@ impl DnsStreamService {
             worker: responder.new_recording_worker(),
             metrics_by_transport,
         });
-        let (slots, stop) = (Arc::new(slots), CancellationToken::new());
+        let slots = Arc::new(slots);
+        let stop = CancellationToken::new();
         Self { handler: handler.clone(), state, slots, stop }
     }
 

@@ -27,7 +27,8 @@ async fn connection_lifetime<T>(
 ) -> Duration {
     let handler = new_handler(DnsCatalog::from(&view_channel().1), dns_config("dc1", "n1"));
     let service = DnsStreamService::new(&handler, ConnectionSlots::new(4, 2));
-    let ((near, far), started) = (duplex(1 << 20), Instant::now());
+    let (near, far) = duplex(1 << 20);
+    let started = Instant::now();
     let (_client, ended) = tokio::join!(client(near, &service), async {
         service.serve_http2(far, CLIENT, || false).await;
         started.elapsed()

@@ -22,7 +22,8 @@ pub(in crate::dns::udp) struct DeferredReplies {
 impl DeferredReplies {
     /// Creates an instance that spawns its tasks on the current tokio runtime.
     pub(in crate::dns::udp) fn new(socket: Arc<Socket>) -> Self {
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
         Self { socket, runtime: Handle::current(), tasks, stop }
     }
 
@@ -32,8 +33,10 @@ impl DeferredReplies {
         datagram: &ReceivedQuery<'_>,
         answer: impl Future<Output = Option<Vec<u8>>> + Send + 'static,
     ) {
-        let (source, local) = (datagram.source, datagram.local);
-        let (socket, stop) = (Arc::clone(&self.socket), self.stop.clone());
+        let source = datagram.source;
+        let local = datagram.local;
+        let socket = Arc::clone(&self.socket);
+        let stop = self.stop.clone();
         let answered = async move {
             let Some(Some(reply)) = stop.run_until_cancelled(answer).await else { return };
             if let Err(errno) = send_single_reply(&socket, &reply, source, local) {

@@ -44,8 +44,9 @@ impl UdpSockets {
         let sockets: Vec<_> = self.sockets.into_iter().map(Arc::new).collect();
         let mut threads = Vec::new();
         for (number, socket) in sockets.iter().enumerate() {
-            let (socket, handler, is_stopping) =
-                (Arc::clone(socket), handler.clone(), Arc::clone(&is_stopping));
+            let socket = Arc::clone(socket);
+            let handler = handler.clone();
+            let is_stopping = Arc::clone(&is_stopping);
             let thread = std::thread::Builder::new().name(format!("dns-udp-{number}"));
             let deferred = DeferredReplies::new(Arc::clone(&socket));
             let mut supervisor = TaskSupervisor::new("DNS over UDP", &CancellationToken::new());
@@ -91,7 +92,8 @@ fn serve(
     let responder = &*handler.responder;
     let mut worker = responder.new_recording_worker();
     let mut metrics = responder.new_metrics(DnsTransport::Udp);
-    let (mut inbox, mut outbox) = (QueryBatch::default(), ReplyBatch::default());
+    let mut inbox = QueryBatch::default();
+    let mut outbox = ReplyBatch::default();
     while !is_stopping.load(Ordering::Acquire) {
         let received = inbox.receive(socket, |datagrams| {
             let snapshot = responder.snapshot();
@@ -102,7 +104,8 @@ fn serve(
                 if datagram.source.port() == 0 || datagram.source.ip().is_unspecified() {
                     continue;
                 }
-                let (bytes, source) = (datagram.bytes, datagram.source);
+                let bytes = datagram.bytes;
+                let source = datagram.source;
                 let incoming = IncomingQuery { bytes, transport: DnsTransport::Udp, source };
                 match handler.handle(&snapshot, &incoming, &mut worker, outbox.draft()) {
                     MessageOutcome::Reply(stats) => {

@@ -20,7 +20,8 @@ pub(crate) fn receive_body(headers: &HeaderMap, stream: RecvStream) -> Body {
 
 /// Sends a body, and ends the stream.
 pub(crate) async fn send_body(stream: &mut SendStream<Bytes>, body: Body) -> Result<(), h2::Error> {
-    let (mut chunks, mut is_complete) = (body.into_data_stream(), false);
+    let mut chunks = body.into_data_stream();
+    let mut is_complete = false;
     while !is_complete {
         let chunk = tokio::select! {
             biased;

@@ -107,8 +107,10 @@ impl FrameFilter {
 
 impl HeaderBlock {
     fn to_frames(&self) -> Bytes {
-        let (mut frames, mut rest) = (BytesMut::new(), self.fields.as_slice());
-        let (mut kind, mut flags) = (HEADERS, self.flags & END_STREAM);
+        let mut frames = BytesMut::new();
+        let mut rest = self.fields.as_slice();
+        let mut kind = HEADERS;
+        let mut flags = self.flags & END_STREAM;
         while frames.is_empty() || !rest.is_empty() {
             let payload;
             (payload, rest) = rest.split_at(rest.len().min(PAYLOAD_BYTES_MAX));

@@ -114,7 +114,8 @@ impl HeaderField {
 fn read_string(input: &mut &[u8]) -> Option<Vec<u8>> {
     let is_huffman = 0x80 <= *input.first()?;
     let length = read_integer(input, 0x7f)?;
-    let (encoded, mut decoded) = (input.split_off(..length)?, Vec::new());
+    let encoded = input.split_off(..length)?;
+    let mut decoded = Vec::new();
     if is_huffman {
         httlib_huffman::decode(encoded, &mut decoded, DecoderSpeed::OneBit).ok()?;
     } else {

@@ -83,7 +83,8 @@ async fn accept_streams(
             Some(_) = streams.join_next() => continue,
             accepted = connection.accept() => {
                 let Some((request, responder)) = accepted.transpose()? else { return Ok(()) };
-                let (api, permit) = (Arc::clone(&server.api), try_acquire_stream(server, peer));
+                let api = Arc::clone(&server.api);
+                let permit = try_acquire_stream(server, peer);
                 let exchange = stream::Exchange { api, client: peer.ip(), permit };
                 streams.spawn(in_current_sim_process(exchange.run(request, responder)));
                 continue;

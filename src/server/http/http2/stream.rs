@@ -36,7 +36,8 @@ impl Exchange {
         request: Request<RecvStream>,
         mut responder: SendResponse<Bytes>,
     ) {
-        let (Self { api, client, permit }, method) = (self, request.method().clone());
+        let Self { api, client, permit } = self;
+        let method = request.method().clone();
         let (head, body) = to_api_request(request).into_parts();
         let (body, unread) = wrap_body_for_draining(&head.headers, body);
         let request = Request::from_parts(head, body);

@@ -16,7 +16,8 @@ struct TestConnection {
 }
 
 fn open_socket(context: &HttpServerContext) -> (DuplexStream, JoinSet<()>) {
-    let ((client, socket), context) = (duplex(1 << 20), context.clone());
+    let (client, socket) = duplex(1 << 20);
+    let context = context.clone();
     let serving = async move { serve(Box::new(socket), PeerAddress::UnixSocket, &context).await };
     (client, JoinSet::from_iter([serving]))
 }
@@ -82,7 +83,8 @@ async fn responses_are_complete() {
 
 #[tokio::test(start_paused = true)]
 async fn stream_beyond_the_connections_limit_waits() {
-    let (connection, started) = (TestConnection::open(&test_server()).await, Instant::now());
+    let connection = TestConnection::open(&test_server()).await;
+    let started = Instant::now();
     let waiting: Vec<_> = (0..HTTP2_STREAMS_MAX).map(|_| connection.get("/wait")).collect();
     assert_eq!(read(connection.get("/")).await.unwrap(), "200 yes");
     assert_eq!(started.elapsed().as_secs(), WAIT.as_secs());
@@ -168,7 +170,8 @@ async fn idle_and_silent_connections_time_out() {
     let connection = TestConnection::open(&test_server()).await;
     assert_eq!(read(connection.get("/wait")).await.unwrap(), "200 yes");
     assert_eq!(connection.seconds_until_served().await, HTTP_IDLE_TIMEOUT.as_secs());
-    let ((_socket, server), started) = (open_socket(&test_server()), Instant::now());
+    let (_socket, server) = open_socket(&test_server());
+    let started = Instant::now();
     server.join_all().await;
     assert_eq!(started.elapsed(), HTTP_HEAD_READ_TIMEOUT + HTTP_LINGER_TIMEOUT);
 }
@@ -206,7 +209,8 @@ async fn refused_upload_is_not_reset() {
 
 #[tokio::test(start_paused = true)]
 async fn unread_uploads_block_no_other() {
-    let (connection, started) = (TestConnection::open(&test_server()).await, Instant::now());
+    let connection = TestConnection::open(&test_server()).await;
+    let started = Instant::now();
     let upload = |_| {
         let request = Request::get("https://x/wait").body(()).unwrap();
         let (response, mut stream) =

@@ -51,7 +51,8 @@ async fn hold_lock(shared: &Shared, rng: &mut Rng) -> Option<()> {
     if !is_on_own_node {
         (session["Node"], session["Checks"]) = (json!(EXTERNAL_NODE), json!([]));
     }
-    let (started, expiry) = (Instant::now(), shared.recorder.now().time + SESSION_TTL);
+    let started = Instant::now();
+    let expiry = shared.recorder.now().time + SESSION_TTL;
     let id = agent.put("/v1/session/create", &session).await?["ID"].as_str()?.to_owned();
     let update = async |verb| agent.put(&format!("/v1/kv/{KEY}?{verb}={id}"), &Value::Null).await;
     update("acquire").await.filter(|it| *it == true)?;

@@ -188,10 +188,12 @@ impl Shared {
         request: &str,
         body: Value,
     ) -> Option<HttpResponse> {
-        let (agent, started) = (self.hosts.random_agent(rng)?, Instant::now());
+        let agent = self.hosts.random_agent(rng)?;
+        let started = Instant::now();
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let response = agent.send_as(token, request, body.as_bytes()).await?;
-        let (name, status) = (agent.name(), response.status);
+        let name = agent.name();
+        let status = response.status;
         self.record(
             started,
             &format!("`{request}` {body} by {token:.3} at {name}: status {status}"),
@@ -202,7 +204,8 @@ impl Shared {
     /// Records an operation that began at `started`, for the printed history of a run.
     fn record(&self, started: Instant, operation: &str) {
         let ended = self.recorder.now();
-        let (from, to) = (ended.time.saturating_sub(started.elapsed()), ended.time);
+        let from = ended.time.saturating_sub(started.elapsed());
+        let to = ended.time;
         let line = format!("{} to {}, {operation}", GoDuration(from), GoDuration(to));
         lock(&self.report).operations.push((ended.sequence, line));
     }

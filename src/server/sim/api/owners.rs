@@ -87,7 +87,8 @@ async fn race_with_deletion(
     (accessor, secret): (&str, &str),
     key: String,
 ) -> Option<()> {
-    let (put, delete) = (format!("PUT /v1/kv/{key}"), format!("DELETE /v1/acl/token/{accessor}"));
+    let put = format!("PUT /v1/kv/{key}");
+    let delete = format!("DELETE /v1/acl/token/{accessor}");
     let (deleted, _) = tokio::join!(
         biased;
         send(shared, rng.fork(), OPERATOR_TOKEN, &delete, Value::Null),

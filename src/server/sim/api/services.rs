@@ -86,7 +86,8 @@ pub(super) async fn run_instance(
     });
     let application = (service.check == CheckKind::Tcp)
         .then(|| shared.hosts.servers.net.attach_process(target.ip()));
-    let (mut instance, mut listener) = (OwnedInstance::default(), None);
+    let mut instance = OwnedInstance::default();
+    let mut listener = None;
     // Some applications stop changing early, so that some agents have no reason to sync.
     let mut changes_left = rng.u8(1..=CHANGES_MAX);
     loop {
@@ -107,7 +108,8 @@ pub(super) async fn run_instance(
         }
         lock(&shared.instances).insert((host, service.name), instance.clone());
         if let Some(wanted) = instance.requested {
-            let (started, change) = (Instant::now(), (instance.registration, wanted));
+            let started = Instant::now();
+            let change = (instance.registration, wanted);
             let is_acknowledged = request_change(&agent, service, target, change).await;
             let result = if is_acknowledged { "acknowledged" } else { "failed" };
             shared.record(started, &format!("{} on {host}: {wanted:?}, {result}", service.name));

@@ -86,7 +86,8 @@ pub(super) async fn run_watcher(
     loop {
         sleep(QUERY_INTERVAL).await;
         let Some(agent) = shared.hosts.handle(host) else { continue };
-        let (started, request) = (Instant::now(), query.request(index));
+        let started = Instant::now();
+        let request = query.request(index);
         let Some(response) = agent.send(&request, &Value::Null).await else { continue };
         if query.service.is_none() && !query.allows_stale_results() {
             let silence = lock(&shared.watches).longest_silence(started, Instant::now());
@@ -101,7 +102,8 @@ pub(super) async fn run_watcher(
             shared.record(started, &format!("`{request}` at {host}: status {}", response.status));
             continue;
         }
-        let (result, new_index) = (query.summarize(&response), response.index);
+        let result = query.summarize(&response);
+        let new_index = response.index;
         shared.record(started, &format!("`{request}` at {host}: {result} at index {new_index}"));
         index = new_index;
         lock(&shared.watches).watchers[position].2 = Some(result);
@@ -114,7 +116,8 @@ pub(super) async fn run_watcher(
             && matches!(read.status, 200 | 404)
             && read.index < index
         {
-            let (lower, name) = (read.index, other.name());
+            let lower = read.index;
+            let name = other.name();
             shared.report_violation(&format!(
                 "the index of {query:?} fell from {index} at {host} to {lower} at {name}"
             ));
@@ -131,7 +134,9 @@ pub(super) async fn run_writer(shared: Arc<Shared>, mut rng: Rng) {
             return;
         }
         let Some(agent) = shared.hosts.random_agent(&mut rng) else { continue };
-        let (started, path, value) = (Instant::now(), format!("/v1/kv/{KEY}"), json!(value));
+        let started = Instant::now();
+        let path = format!("/v1/kv/{KEY}");
+        let value = json!(value);
         lock(&shared.audit).sent += 1;
         // Do not wait for an agent without a leader, so that the others keep seeing changes.
         if let Ok(Some(_)) = timeout(REQUEST_TIMEOUT, agent.put(&path, &value)).await {
@@ -195,7 +200,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 fn oracle_measures_silence_between_faults() {
     let origin = Instant::now();
     let at = |seconds| origin + Duration::from_secs(seconds);
-    let (writes, faults) = (vec![(at(1), at(3)), (at(4), at(5))], [at(0), at(7), at(19)].into());
+    let writes = vec![(at(1), at(3)), (at(4), at(5))];
+    let faults = [at(0), at(7), at(19)].into();
     let history = WatchHistory { writes, faults, ..WatchHistory::default() };
     let silence = |start, end| history.longest_silence(at(start), at(end)).as_secs();
     assert_eq!([silence(0, 6), silence(2, 6), silence(2, 20), silence(4, 30)], [3, 1, 12, 0]);

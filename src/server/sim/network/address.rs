@@ -23,7 +23,8 @@ impl SimHost {
 
     /// The sockets follow, because they are bound to the wildcard address. Open connections fall silent.
     pub(crate) fn change_address(&self, new: IpAddr) {
-        let (old, mut state) = (self.address.send_replace(new), self.shared.lock());
+        let old = self.address.send_replace(new);
+        let mut state = self.shared.lock();
         state.hosts.remove(&old);
         state.hosts.insert(new, Some(self.process));
         state.powered_off.insert(old);

@@ -27,7 +27,8 @@ impl SimHost {
             DatagramInbox { process: self.process, datagrams: VecDeque::new(), waker: None };
         self.shared.lock().inboxes.insert(address, inbox);
         let datagrams = SimSocket { host: self.clone(), port };
-        let (listener, dialer) = (Box::new(self.listen(port)), Arc::new(self.clone()));
+        let listener = Box::new(self.listen(port));
+        let dialer = Arc::new(self.clone());
         PoolSockets::from_parts(Box::new(datagrams), listener, dialer, Some(port))
     }
 
@@ -174,7 +175,8 @@ impl DatagramSocket for SimSocket {
         let mut state = shared.lock();
         let Some(queued) = state.link.send_packet(datagram.len()) else { return };
         let at = Instant::now() + queued + state.random_latency(self.address().ip(), to.ip());
-        let (from, bytes) = (self.address(), datagram.to_vec());
+        let from = self.address();
+        let bytes = datagram.to_vec();
         state.schedule_packet_arrival(shared, at, super::Packet::Datagram { from, to, bytes });
     }
 }

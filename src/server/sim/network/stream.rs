@@ -116,7 +116,8 @@ impl NetworkState {
             return;
         };
         let (from, to) = if end == 0 { (one, two) } else { (two, one) };
-        let (from_ip, to_ip) = (from.address.ip(), to.address.ip());
+        let from_ip = from.address.ip();
+        let to_ip = to.address.ip();
         // Segments queued behind a lost one wait for its retransmission.
         let is_due = from.in_flight.front().is_some_and(|(at, _)| *at <= now);
         if !is_due {
@@ -183,8 +184,8 @@ impl NetworkState {
         }
         ends[end].wake();
         let [from, to] = [end, 1 - end].map(|end| ends[end].address.ip());
-        let (discards_on_close, is_retransmitting) =
-            (ends[end].discards_on_close, ends[end].retransmit_timeout.is_some());
+        let discards_on_close = ends[end].discards_on_close;
+        let is_retransmitting = ends[end].retransmit_timeout.is_some();
         let is_link_up = self.is_link_up(from, to);
         if discards_on_close
             && (is_retransmitting || !is_link_up)

@@ -20,7 +20,8 @@ async fn query_after_a_write_does_not_share_an_earlier_denial() {
         // The server's denial of the first query is now on its way to the agent.
         sleep(Duration::from_millis(60)).await;
         let body = json!({"Node": "host", "Address": "192.0.2.1", "Service": {"Service": "new"}});
-        let (body, server) = (body.to_string(), cluster.server());
+        let body = body.to_string();
+        let server = cluster.server();
         let response = server.send_as(OPERATOR_TOKEN, "PUT /v1/catalog/register", body.as_bytes());
         assert_eq!(response.await.unwrap().status, 200);
         query(&agent).await

@@ -42,7 +42,8 @@ async fn agent_that_may_not_move_fails_until_its_address_returns() {
     }
     let leader = cluster.servers.server(cluster.servers.wait_for_leader().await).unwrap();
     for agent in [cluster.agent(1), leader.handle] {
-        let (observer, old) = (cluster.agent(2), register_and_renumber(&agent).await);
+        let observer = cluster.agent(2);
+        let old = register_and_renumber(&agent).await;
         wait(16).await;
         for _ in 0..30 {
             assert_eq!(addresses(&cluster, &agent).await, [] as [IpAddr; 0], "{}", agent.name());

@@ -243,7 +243,8 @@ impl TestCluster {
     }
 
     async fn run_step(&self, host: &str, verb: &str, argument: &str) {
-        let (is_server, number) = (host.starts_with('n'), host[1..].parse().unwrap());
+        let is_server = host.starts_with('n');
+        let number = host[1..].parse().unwrap();
         let agent = || {
             if is_server { self.servers.server(number).unwrap().handle } else { self.agent(number) }
         };

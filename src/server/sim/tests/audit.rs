@@ -40,7 +40,8 @@ async fn each_change_appears_once_with_its_token_and_agent() {
         (&follower, "PUT agent/maintenance?enable=false", json!(null)),
         (&follower, "DELETE acl/token/4f1c9a2e-0000-4000-8000-000000000000", json!(null)),
     ] {
-        let (request, body) = (request.replace(' ', " /v1/"), body.to_string());
+        let request = request.replace(' ', " /v1/");
+        let body = body.to_string();
         let response = agent.send_as(secret, &request, body.as_bytes()).await.unwrap();
         assert_eq!(response.status, 200, "{request}");
         wait(2).await;
@@ -48,7 +49,8 @@ async fn each_change_appears_once_with_its_token_and_agent() {
     let lines = read(&client, "accessor=4f1c9a2e").await.records.into_iter().map(|record| {
         let author = record.stated_author.and_then(|it| it.caller);
         let author = author.map(|it| format!(", for {}", it.name)).unwrap_or_default();
-        let (caller, agent) = (record.caller.name, record.agent.unwrap());
+        let caller = record.caller.name;
+        let agent = record.agent.unwrap();
         let caller = if caller.is_empty() { "agent token" } else { &caller };
         let line = format!("{caller} at {agent}{author}: {} x{}\n", record.change, record.count);
         line.replace(follower.name(), "FOLLOWER")
@@ -178,7 +180,8 @@ async fn missing_servers_and_periods_are_named() {
 #[ignore = "slow"]
 async fn flood_of_management_tokens_displaces_no_earlier_one() {
     let cluster = TestCluster::start(1, Protection::Acl).await;
-    let (server, policies) = (cluster.server(), json!([{"Name": "global-management"}]));
+    let server = cluster.server();
+    let policies = json!([{"Name": "global-management"}]);
     for number in 0..6_000 {
         let token = json!({"Description": format!("{number:0150}"), "Policies": policies});
         put_until_accepted(&server, OPERATOR_TOKEN, "/v1/acl/token", token).await;

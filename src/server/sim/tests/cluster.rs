@@ -391,7 +391,8 @@ async fn overlapping_bootstraps_form_one_cluster() {
         servers.start(number).await;
     }
     let set = |numbers: [u8; 3]| numbers.map(|number| servers.raft_peer(number).unwrap()).to_vec();
-    let (one, two) = (servers.raft_node(1), servers.raft_node(2));
+    let one = servers.raft_node(1);
+    let two = servers.raft_node(2);
     let (first, second) =
         tokio::join!(one.bootstrap_cluster(set([1, 3, 5])), two.bootstrap_cluster(set([2, 3, 4])));
     assert!(first.is_ok(), "{first:?}");

@@ -14,7 +14,8 @@ use crate::sim::site::{APP_TOKEN, Site, put_until_accepted};
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn only_the_target_changes_its_status() {
-    let (servers, mut rng) = (start_servers(SETTINGS).await, fastrand::Rng::with_seed(1));
+    let servers = start_servers(SETTINGS).await;
+    let mut rng = fastrand::Rng::with_seed(1);
     let target = servers.net.attach_process(TARGET);
     let mut listener = Some(target.listen(5432));
     register_database(&servers).await;
@@ -44,10 +45,8 @@ async fn servers_stand_back_for_consul_esm_and_apply_the_thresholds() {
     register_database(&servers).await;
     let count = || healthy_addresses(&servers, 1, "db").unwrap().len();
     servers.wait_for("the first success", || (count() == 1).then_some(())).await;
-    let (server, esm) = (
-        servers.server(1).unwrap(),
-        json!({"Name": "consul-esm", "Check": {"TTL": "1h", "Status": "passing"}}),
-    );
+    let server = servers.server(1).unwrap();
+    let esm = json!({"Name": "consul-esm", "Check": {"TTL": "1h", "Status": "passing"}});
     put_until_accepted(&server, APP_TOKEN, "/v1/agent/service/register", esm).await;
     drop(listener);
     sleep(Duration::from_secs(30)).await;
@@ -96,8 +95,8 @@ async fn reserved_node_is_removed_with_its_last_failed_instance() {
 #[ignore = "slow"]
 async fn hanging_checks_do_not_delay_a_healthy_one() {
     let servers = start_servers(SETTINGS).await;
-    let (listener, silent) =
-        (servers.net.attach_process(TARGET).listen(5432), [10, 99, 0, 2].into());
+    let listener = servers.net.attach_process(TARGET).listen(5432);
+    let silent = [10, 99, 0, 2].into();
     register_database(&servers).await;
     (1..=3).for_each(|it| servers.net.cut_link(servers.ip(it), silent));
     let count = || healthy_addresses(&servers, 1, "db").unwrap().len();

@@ -41,7 +41,8 @@ async fn start_servers(servers: &SimServers, numbers: &[u8]) {
 }
 
 async fn register_web(servers: &SimServers) {
-    let (machine, service) = (json!({"address": "10.3.0.1"}), json!({"id": "web", "name": "web"}));
+    let machine = json!({"address": "10.3.0.1"});
+    let service = json!({"id": "web", "name": "web"});
     let command = json!({"op": "register", "node": "m0", "machine": machine, "service": service});
     let leader = servers.server(servers.wait_for_leader().await).unwrap();
     let command = serde_json::from_value(command).unwrap();

@@ -18,11 +18,13 @@ async fn service_is_never_empty_and_no_deleted_pod_returns() {
     let settings = format!(
         "kubernetes \"a\" {{ server = \"https://{TARGET}:6443\" sync_all = true unreachable_timeout = \"3s\" }}\n"
     );
-    let (servers, mut rng) = (start_servers(&settings).await, fastrand::Rng::with_seed(2));
+    let servers = start_servers(&settings).await;
+    let mut rng = fastrand::Rng::with_seed(2);
     let target = servers.net.attach_process(TARGET);
     let (version, versions) = watch::channel(1_u32);
     let serve = || {
-        let (listener, versions) = (target.listen(6443), versions.clone());
+        let listener = target.listen(6443);
+        let versions = versions.clone();
         async move {
             let mut requests = JoinSet::new();
             loop {
@@ -73,7 +75,8 @@ async fn respond(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     mut versions: watch::Receiver<u32>,
 ) -> Option<()> {
-    let (mut stream, mut line) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut line = String::new();
     stream.read_line(&mut line).await.ok()?;
     let url: reqwest::Url = line.trim().parse().ok()?;
     let query: BTreeMap<_, _> = url.query_pairs().collect();

@@ -20,7 +20,8 @@ use crate::sim::agents::SimAgents;
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn cached_and_prefetched_copies_match_the_catalog_after_crashes() {
-    let (servers, mut rng) = (SimServers::new(1, 3), fastrand::Rng::with_seed(1));
+    let servers = SimServers::new(1, 3);
+    let mut rng = fastrand::Rng::with_seed(1);
     tokio::join!(servers.start(1), servers.start(2), servers.start(3));
     let agents = SimAgents::new(&servers, 2, 1);
     agents.start(1);
@@ -30,7 +31,8 @@ async fn cached_and_prefetched_copies_match_the_catalog_after_crashes() {
     }
     let mut expected = BTreeMap::new();
     for round in 2..10 {
-        let (server, agent) = (rng.u8(1..=3), rng.u8(1..=2));
+        let server = rng.u8(1..=3);
+        let agent = rng.u8(1..=2);
         for step in 0..12 {
             match step {
                 2 => servers.kill(server),
@@ -39,7 +41,8 @@ async fn cached_and_prefetched_copies_match_the_catalog_after_crashes() {
                 8 => drop(agents.start(agent)),
                 _ => {}
             }
-            let (node, is_removed) = (rng.u16(..330), rng.u8(..4) == 0);
+            let node = rng.u16(..330);
+            let is_removed = rng.u8(..4) == 0;
             let removal = json!({"op": "deregister", "node": format!("x{node}"), "target": "node"});
             write(&servers, if is_removed { removal } else { registration(node, round) }).await;
             for _ in 0..rng.u8(..4) {
@@ -81,8 +84,8 @@ async fn write(servers: &SimServers, command: Value) {
 }
 
 async fn query_instances(agents: &SimAgents, number: u8) -> BTreeMap<String, (u16, bool)> {
-    let (agent, key) =
-        (agents.agent(number).unwrap(), ExcerptKey::Service(ServiceName::new("big").unwrap()));
+    let agent = agents.agent(number).unwrap();
+    let key = ExcerptKey::Service(ServiceName::new("big").unwrap());
     agent.run_in_process(agent.cache.subscribe(&key)).await.unwrap().unwrap();
     list_instances(&agent.cache.reader().load())
 }

@@ -202,7 +202,8 @@ fn check_history(history: &[&str], expected: &[&str]) {
             result: OperationResult::Unknown,
         };
         if !operation.kind.is_write() {
-            let (version, index) = (Revision(number(6)), Revision(number(7)));
+            let version = Revision(number(6));
+            let index = Revision(number(7));
             operation.result = OperationResult::Read { index, version, value: number(5) };
             return operation;
         }
@@ -293,8 +294,10 @@ fn oracle_detects_lost_and_invisible_writes() {
         result,
         is_visible: true,
     };
-    let (healthy, gone) = (InstanceState::from(HealthStatus::Passing), InstanceState::Absent);
-    let (acknowledged, unknown) = (OperationResult::Written(Revision(9)), OperationResult::Unknown);
+    let healthy = InstanceState::from(HealthStatus::Passing);
+    let gone = InstanceState::Absent;
+    let acknowledged = OperationResult::Written(Revision(9));
+    let unknown = OperationResult::Unknown;
     let check = |writes: &[InstanceWrite], number, expected: &[&str]| {
         let history = AgentHistory { writes: writes.to_vec(), ..AgentHistory::default() };
         let actual = history.find_violations(&catalog_with_checks([number, 0]));
@@ -329,7 +332,9 @@ fn oracle_detects_lost_and_invisible_writes() {
 fn oracle_detects_a_missing_healthy_service() {
     let timestamp = HistoryTimestamp { sequence: 1, time: Duration::ZERO };
     let check = |service, healthy, revision, count| {
-        let (started, ended, revision) = (timestamp, timestamp, Revision(revision));
+        let started = timestamp;
+        let ended = timestamp;
+        let revision = Revision(revision);
         let reads = vec![AgentRead {
             mismatches: 0,
             agent: 1,

@@ -53,7 +53,8 @@ async fn forwarded_names_follow_the_client_agents_settings_also_in_an_outage() {
 async fn agents_without_a_leader_follow_their_own_instances() {
     for protection in [Protection::None, Protection::Acl] {
         let cluster = TestCluster::start(3, protection).await;
-        let (client, server) = (cluster.agent(1), cluster.server());
+        let client = cluster.agent(1);
+        let server = cluster.server();
         register(&client, instance("web", 1)).await;
         register(&server, instance("web", 2)).await;
         wait(2).await;
@@ -90,7 +91,8 @@ async fn agents_without_a_leader_follow_their_own_instances() {
 async fn service_that_is_newer_than_the_prefetch_gets_no_negative_answer_in_an_outage() {
     let config = "dns_config { prefetch_limit = 100 }";
     let cluster = TestCluster::start_with_client_config(1, Protection::None, config).await;
-    let (agent, cache) = (cluster.agent(1), cluster.agents.agent(1).unwrap().cache);
+    let agent = cluster.agent(1);
+    let cache = cluster.agents.agent(1).unwrap().cache;
     // In a large cluster, the prefetch pauses for seconds after a change, and misses the next ones.
     let rules = Authorizer::allow_all().node_and_service_rules();
     cache.configure_prefetch(PrefetchScope { rules, instances_max: 100, agent_count: 5_000 });
@@ -209,7 +211,8 @@ async fn local_changes_override_no_decision_of_the_cluster() {
 #[ignore = "slow"]
 async fn node_failures_of_an_outage_apply_only_after_the_grace_period() {
     let cluster = TestCluster::start(1, Protection::None).await;
-    let (agent, server) = (cluster.agent(1), cluster.server());
+    let agent = cluster.agent(1);
+    let server = cluster.server();
     for service in ["web", "unqueried"] {
         for number in 1..=3 {
             register(&cluster.agent(number), instance(service, number)).await;
@@ -273,7 +276,8 @@ async fn server_of_unknown_version_does_not_lower_the_command_level() {
 async fn restarted_client_agent_prefers_any_server_to_its_cache_file() {
     for unreachable in [&[][..], &[1, 2], &[1, 3], &[2, 3], &[1, 2, 3]] {
         let cluster = TestCluster::start(3, Protection::None).await;
-        let (servers, agents) = (&cluster.servers, &cluster.agents);
+        let servers = &cluster.servers;
+        let agents = &cluster.agents;
         for service in ["db", "unqueried"] {
             register(&cluster.agent(2), ranked_instance(service, 1)).await;
             register(&cluster.agent(3), ranked_instance(service, 2)).await;
@@ -290,7 +294,8 @@ async fn restarted_client_agent_prefers_any_server_to_its_cache_file() {
             servers.net.add_firewall(FirewallRule::Drop, [agents.ip(1), servers.ip(*number)]);
         }
         agents.start(1).unwrap().wait_for_startup().await;
-        let (agent, started) = (cluster.agent(1), Instant::now());
+        let agent = cluster.agent(1);
+        let started = Instant::now();
         let answers = tokio::join!(resolve(&agent, "db"), resolve(&agent, "unqueried"));
         let expected = if unreachable.len() == 3 { 1 } else { 2 };
         assert_eq!(answers, (vec![expected], vec![expected]), "{unreachable:?}");

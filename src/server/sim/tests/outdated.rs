@@ -14,13 +14,15 @@ use crate::sim::tests::response_cache::{get, send};
 #[tokio::test(start_paused = true)]
 async fn only_unknown_data_and_stale_reads_come_from_an_outdated_server() {
     let cluster = TestCluster::start_with_client_config(3, Protection::Acl, FALLBACK).await;
-    let (client, writer) = (cluster.agent(1), cluster.agent(2));
+    let client = cluster.agent(1);
+    let writer = cluster.agent(2);
     for service in ["db", "cold", "gone", "forgotten", "same"] {
         place(&writer, service, 1).await;
     }
     send(&writer, "POST query", json!({"Name": "q", "Service": {"Service": "db"}})).await;
     send(&writer, "PUT kv/app/a", json!(1)).await;
-    let (revoked, unused) = (create_token(&writer).await, create_token(&writer).await);
+    let revoked = create_token(&writer).await;
+    let unused = create_token(&writer).await;
     wait(6).await;
     assert_eq!(ask(&client, "gone.service").await, "1");
     assert_eq!(status(&client, &revoked, "agent/services").await, 200);
@@ -87,7 +89,8 @@ async fn idle_days_evict_nothing_that_an_outage_needs() {
     for prefetch_limit in [0, 100] {
         let config = format!("{FALLBACK} dns_config {{ prefetch_limit = {prefetch_limit} }}");
         let cluster = TestCluster::start_with_client_config(1, Protection::Acl, &config).await;
-        let (client, server) = (cluster.agent(1), cluster.server());
+        let client = cluster.agent(1);
+        let server = cluster.server();
         place(&server, "db", 1).await;
         send(&server, "PUT catalog/register", json!({"Node": "bare", "Address": "192.0.2.1"}))
             .await;

@@ -32,7 +32,8 @@ async fn purged_entries_are_not_reported_as_lost() {
     }
     servers.kill(ahead);
     let read = |number| StoppedServer::open(servers.disk(number).unwrap().data_dir()).unwrap();
-    let (ahead, behind) = (read(ahead), read(behind));
+    let ahead = read(ahead);
+    let behind = read(behind);
     assert!(behind.end_index() < ahead.first_index());
     assert_eq!(behind.entries_missing_from(&ahead).unwrap(), LostEntries::default());
     assert_eq!(

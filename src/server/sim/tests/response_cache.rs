@@ -13,7 +13,8 @@ use crate::sim::tests::outage::{TestCluster, wait};
 async fn one_query_serves_all_watchers_until_the_entry_is_unused() {
     let (cluster, client) = start(1, Protection::None, "").await;
     let queries = || cluster.servers.reader(1).blocking_query_count();
-    let (before, first) = (queries(), get(&client, WEB).await);
+    let before = queries();
+    let first = get(&client, WEB).await;
     assert_eq!((first.age, get(&client, WEB).await.age), (None, Some(0)));
     let watch = format!("{WEB}&index={}", first.index);
     let change = async {
@@ -103,7 +104,8 @@ async fn outage_repeats_only_the_reads_that_allow_it() {
         assert_eq!(client.put("/v1/kv/app/c/a", &json!(3)).await, None);
         assert_eq!(get(&client, "kv/app/c/a?raw").await.body, b"2");
         for (path, status) in reads {
-            let (started, response) = (Instant::now(), get(&client, path).await);
+            let started = Instant::now();
+            let response = get(&client, path).await;
             assert_eq!(response.status, status, "{path} without {dead_servers} servers");
             assert!(
                 status == 500 || (Some(15) < response.age && started.elapsed().as_secs() == 0),
@@ -127,7 +129,8 @@ async fn outage_repeats_only_the_reads_that_allow_it() {
 #[ignore = "slow"]
 async fn entries_follow_their_token_across_a_restore() {
     let (cluster, client) = start(1, Protection::Acl, "").await;
-    let (server, request) = (cluster.server(), format!("GET /v1/{WEB}"));
+    let server = cluster.server();
+    let request = format!("GET /v1/{WEB}");
     let snapshot = get(&server, "snapshot").await.body;
     let identity = json!({"ServiceIdentities": [{"ServiceName": "any"}]});
     let read = async |token: &Value, query: String| {
@@ -202,7 +205,8 @@ async fn register_web(cluster: &TestCluster, port: u16) {
 }
 
 pub(super) async fn send(agent: &AgentHandle, request: &str, body: Value) -> Value {
-    let (request, body) = (request.replace(' ', " /v1/"), body.to_string());
+    let request = request.replace(' ', " /v1/");
+    let body = body.to_string();
     let response = agent.send_as(OPERATOR_TOKEN, &request, body.as_bytes()).await.unwrap();
     assert_eq!(response.status, 200, "{request}");
     response.json()

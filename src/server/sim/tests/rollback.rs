@@ -42,7 +42,8 @@ async fn agent_that_has_missed_a_rollback_follows_the_server() {
 async fn restore_that_undoes_a_rename_returns_the_old_name() {
     for (old, new) in [("alpha", "omega"), ("omega", "alpha")] {
         let cluster = TestCluster::start(1, Protection::None).await;
-        let (client, server) = (cluster.agent(1), cluster.server());
+        let client = cluster.agent(1);
+        let server = cluster.server();
         let register = async |node: &str, last_octet: u8, service: &str| {
             let body = json!({
                 "ID": "00000000-0000-0000-0000-000000000007", "Node": node,

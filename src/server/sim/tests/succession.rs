@@ -213,7 +213,8 @@ async fn assert_excluded_and_reported(servers: &SimServers, leader: u8, names: &
 }
 
 async fn query(servers: &SimServers, number: u8, service: &str) -> Message {
-    let (server, name) = (servers.server(number).unwrap(), format!("{service}.service.consul"));
+    let server = servers.server(number).unwrap();
+    let name = format!("{service}.service.consul");
     let reply = server.run_in_process(server.agent.query_dns(&name, "A")).await.flatten();
     Message::from_vec(&reply.unwrap()).unwrap()
 }

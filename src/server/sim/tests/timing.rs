@@ -145,7 +145,8 @@ async fn late_commit_resumes_the_heartbeats() {
     servers.set_key(leader, "before").await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     let pause = |number| servers.process(number).unwrap().pause(Duration::from_millis(650));
-    let (first, second) = (pause(leader % 3 + 1), pause((leader + 1) % 3 + 1));
+    let first = pause(leader % 3 + 1);
+    let second = pause((leader + 1) % 3 + 1);
     tokio::join!(first, second, servers.set_key(leader, "pending")).2.unwrap();
     let resumed = Instant::now();
     servers.set_key(leader, "next").await.unwrap();

@@ -99,7 +99,8 @@ fn remove_stale_socket_file(path: &Path) -> io::Result<()> {
 /// Applies the configured owner and mode to the socket file, and returns its device and inode
 /// numbers.
 fn apply_permissions(path: &Path, settings: &UnixSocketPermissions) -> io::Result<(u64, u64)> {
-    let (user, group) = (settings.user.map(Uid::from_raw), settings.group.map(Gid::from_raw));
+    let user = settings.user.map(Uid::from_raw);
+    let group = settings.group.map(Gid::from_raw);
     if user.is_some() || group.is_some() {
         chown(path, user, group)?;
     }

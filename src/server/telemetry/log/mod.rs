@@ -48,7 +48,8 @@ pub(crate) fn start(settings: &LogSettings) -> io::Result<LogHandle> {
     let (filter, handle) = reload::Layer::new(level_filter(settings.level));
     let log_format = LogFormat::new(settings.json);
     let (writer, queue) = LogQueue::start(io::stdout(), LOG_LINES_QUEUED_MAX);
-    let (mut layers, mut queues) = (vec![build_formatting_layer(log_format, writer)], vec![queue]);
+    let mut layers = vec![build_formatting_layer(log_format, writer)];
+    let mut queues = vec![queue];
     if let Some(path) = &settings.file {
         let file = RotatingLogFile::open(path, settings.rotation, clock::now())?;
         let (writer, queue) = LogQueue::start(file, LOG_LINES_QUEUED_MAX);

@@ -21,7 +21,8 @@ impl MetricsRecorder {
 }
 
 fn format_dump(snapshot: &MetricsSnapshot) -> String {
-    let (at, mut text) = (&snapshot.timestamp, String::new());
+    let at = &snapshot.timestamp;
+    let mut text = String::new();
     for gauge in &snapshot.gauges {
         let name = format_name(&gauge.name, &gauge.labels);
         let _ = writeln!(text, "[{at}][G] '{name}': {:.3}", gauge.value);

@@ -240,7 +240,8 @@ impl HistogramFn for SharedHistogram {
 
     fn record_many(&self, value: f64, count: usize) {
         let mut windows = self.lock();
-        let (exponent, count) = (bucket_exponent(value), u64::try_from(count).unwrap_or(u64::MAX));
+        let exponent = bucket_exponent(value);
+        let count = u64::try_from(count).unwrap_or(u64::MAX);
         windows.cumulative.add(value, exponent, count);
         windows.interval.add(value, exponent, count);
     }

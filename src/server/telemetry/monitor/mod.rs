@@ -109,7 +109,8 @@ impl Drop for LogWatcherGuard {
 
 impl<S: Subscriber> Layer<S> for LogMonitors {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let (mut text, mut json) = (None, None);
+        let mut text = None;
+        let mut json = None;
         for watcher in self.watchers.load().iter().filter(|w| w.is_enabled_for(event.metadata())) {
             let line = match watcher.format {
                 LogFormat::Text => &mut text,

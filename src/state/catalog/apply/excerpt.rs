@@ -79,7 +79,8 @@ impl InstanceChange<'_> {
     pub fn apply(self, catalog: &mut Catalog, revision: Revision) -> Changes {
         let mut changes = Changes::default();
         if let Some(before) = self.before {
-            let (name, after) = (&before.node.name, self.after.iter());
+            let name = &before.node.name;
+            let after = self.after.iter();
             let checks: BTreeSet<_> =
                 after.clone().flat_map(|it| &it.checks).map(|it| &it.id).collect();
             for check in service_checks(before).filter(|it| !checks.contains(&it.id)) {

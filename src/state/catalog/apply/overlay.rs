@@ -38,7 +38,8 @@ impl OutageBaseline {
 
 /// Resets the `serfHealth` failures that the outage may have caused, and that of `own_node`.
 pub fn overlay_node_health(view: &mut View, baseline: &OutageBaseline, own_node: &NodeName) {
-    let (before, mut changes) = (view.catalog.clone(), Changes::default());
+    let before = view.catalog.clone();
+    let mut changes = Changes::default();
     for check in before.nodes.values().flat_map(|entry| entry.node_checks.iter()) {
         if check.status == HealthStatus::Critical
             && check.is_leader_managed()
@@ -54,7 +55,8 @@ pub fn overlay_node_health(view: &mut View, baseline: &OutageBaseline, own_node:
 
 /// Applies the commands with which the agent will sync its own node.
 pub fn overlay_own_commands(view: &mut View, commands: &[Command], now: Now) {
-    let (before, revision) = (view.catalog.clone(), view.revision());
+    let before = view.catalog.clone();
+    let revision = view.revision();
     let mut changes = Changes::default();
     for command in commands {
         if view.has_entire_catalog() || !may_bypass_cluster_maintenance(&before, command) {
@@ -104,7 +106,8 @@ fn revert_services_if(
         Some(name)
     });
     for name in names {
-        let (before, services) = (before.services.get(name), &mut view.catalog.services);
+        let before = before.services.get(name);
+        let services = &mut view.catalog.services;
         if !services.get(name).is_some_and(|after| must_revert(before.map(Arc::as_ref), after)) {
             view.overlaid_services.insert(name.clone());
         } else if let Some(before) = before {

@@ -187,8 +187,11 @@ fn check_follows_service_rename() {
         let entry = catalog.node("n").unwrap();
         let check = entry.checks.get("c").unwrap();
         let service = check.service.as_ref().unwrap();
-        let (web, api) = (catalog.service("web").is_some(), catalog.service("api").is_some());
-        let (name, tags, at) = (&service.name, &service.tags, check.modify_revision);
+        let web = catalog.service("web").is_some();
+        let api = catalog.service("api").is_some();
+        let name = &service.name;
+        let tags = &service.tags;
+        let at = check.modify_revision;
         format!("{name} {tags:?} at {at}, web {web}, api {api}")
     };
     check(
@@ -350,10 +353,12 @@ fn random_now(rng: &mut Rng) -> Now {
 fn replicas_stay_byte_identical_under_random_commands() {
     for seed in 0..40 {
         let mut rng = Rng::with_seed(seed);
-        let (mut one, mut other) = (Catalog::default(), Catalog::default());
+        let mut one = Catalog::default();
+        let mut other = Catalog::default();
         for _ in 1..250 {
             let revision = Revision(one.table_revisions().applied.0 + 1);
-            let (now, command) = (random_now(&mut rng), random_command(&mut rng));
+            let now = random_now(&mut rng);
+            let command = random_command(&mut rng);
             let bytes = rmp_serde::to_vec_named(&command).unwrap();
             let read: Command = rmp_serde::from_slice(&bytes).unwrap();
             assert_eq!(read, command, "seed {seed}");
@@ -378,7 +383,8 @@ fn changes_list_every_changed_row() {
         let mut mirror = BTreeMap::new();
         for _ in 1..250 {
             let revision = Revision(catalog.table_revisions().applied.0 + 1);
-            let (now, command) = (random_now(&mut rng), random_command(&mut rng));
+            let now = random_now(&mut rng);
+            let command = random_command(&mut rng);
             let (_, changes) = apply(&mut catalog, revision, now, &command);
             if changes.is_full_reset {
                 mirror = catalog.rows().map(|(key, value)| (key.to_bytes(), value)).collect();
@@ -409,7 +415,8 @@ fn revisions_are_monotonic() {
         let mut before = [Revision(0); 13];
         for _ in 1..250 {
             let revision = Revision(catalog.table_revisions().applied.0 + 1);
-            let (now, command) = (random_now(&mut rng), random_command(&mut rng));
+            let now = random_now(&mut rng);
+            let command = random_command(&mut rng);
             apply(&mut catalog, revision, now, &command);
             let after = [
                 catalog.key_revision("a"),

@@ -68,14 +68,16 @@ fn apply_zone_update_atomically(
     }
     // An update can change one name thousands of times, so collect the edits per name, then copy
     // and sort each name's records only once.
-    let (mut edited, mut outcome) = (BTreeMap::new(), UpdateOutcome::Done);
+    let mut edited = BTreeMap::new();
+    let mut outcome = UpdateOutcome::Done;
     for (number, (name, change)) in update.changes.iter().enumerate() {
         let records = edited.entry(name).or_insert_with(|| before.records_at(name).to_vec());
         if !try_apply_record_change(records, change, name == apex) {
             outcome = UpdateOutcome::DoneWithout(number);
         }
     }
-    let (mut after, mut names) = (before.clone(), Vec::new());
+    let mut after = before.clone();
+    let mut names = Vec::new();
     for (name, records) in edited {
         after.set_records(name, records);
         if before.records_at(name) != after.records_at(name) {

@@ -288,7 +288,8 @@ fn inconsistent_files_are_rejected() {
 #[test]
 #[ignore = "slow"]
 fn highly_compressible_snapshot_is_read() {
-    let (mut before, value) = (Catalog::default(), " ".repeat(KV_VALUE_BYTES_MAX));
+    let mut before = Catalog::default();
+    let value = " ".repeat(KV_VALUE_BYTES_MAX);
     for number in 1..=34 {
         apply(&mut before, Revision(number), Now(0), &kv_set(number.to_string(), &value, None));
     }

@@ -77,7 +77,8 @@ pub fn predict(catalog: &Catalog, command: &Command) -> Catalog {
 }
 
 pub(super) fn apply_to_copy(catalog: &Catalog, command: &Command) -> (Catalog, Changes) {
-    let (mut copy, tables) = (catalog.clone(), catalog.table_revisions());
+    let mut copy = catalog.clone();
+    let tables = catalog.table_revisions();
     let revision = Revision(tables.applied.0.saturating_add(1));
     let (_, changes) = apply_own_effects(&mut copy, revision, tables.clock, command);
     copy.tables.applied = revision;

@@ -75,8 +75,8 @@ fn machine_registers_only_its_services_on_its_node() {
         ("m2", "m1", with_service("new", "web"), false),
         ("unknown", "m1", with_service("new", "web"), false),
     ] {
-        let (writer, command) =
-            (writer(machine, NamedResource::Node, machine), register(node, fields));
+        let writer = writer(machine, NamedResource::Node, machine);
+        let command = register(node, fields);
         assert_eq!(
             writer.authorize(&catalog, &command).is_ok(),
             expected,
@@ -87,9 +87,11 @@ fn machine_registers_only_its_services_on_its_node() {
 
 #[test]
 fn denial_names_only_what_the_caller_has_named() {
-    let (catalog, web) = (enrolled_catalog(), writer("w", NamedResource::Service, "web"));
+    let catalog = enrolled_catalog();
+    let web = writer("w", NamedResource::Service, "web");
     let lacks = |it| format!("Permission denied: token lacks permission {it}");
-    let (node, denied) = (lacks(r#"'node:write' on "m1""#), "Permission denied".to_owned());
+    let node = lacks(r#"'node:write' on "m1""#);
+    let denied = "Permission denied".to_owned();
     for (name, fields, expected) in [
         ("m1", with_id("m1"), String::new()),
         ("m1", with_check("_service_maintenance:web", Some("web")), String::new()),
@@ -126,7 +128,8 @@ fn failing_own_check_may_end_the_sessions_of_others() {
 
 #[test]
 fn transaction_operation_sees_the_earlier_ones() {
-    let (catalog, web) = (enrolled_catalog(), writer("w", NamedResource::Service, "web"));
+    let catalog = enrolled_catalog();
+    let web = writer("w", NamedResource::Service, "web");
     let operation = |mut fields: Value| {
         fields["node"] = "m1".into();
         json!({ "op": "register", "subject": { "node": "m1" }, "registration": fields })

@@ -26,7 +26,8 @@ fn parse_command(line: &str) -> Command {
                 meta,
                 locality: None,
             });
-            let (service, checks) = (None, Vec::new());
+            let service = None;
+            let checks = Vec::new();
             Command::Register(Box::new(Registration { node, node_info, service, checks }))
         }
         "gone" => {

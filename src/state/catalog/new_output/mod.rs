@@ -56,7 +56,8 @@ impl Catalog {
     }
 
     fn discovery_revision_without_output(&self) -> Revision {
-        let (tables, checks) = (&self.tables, self.output_changes.skip(self.tables.checks));
+        let tables = &self.tables;
+        let checks = self.output_changes.skip(self.tables.checks);
         tables.nodes.max(tables.services).max(checks).max(tables.restored).max(Revision(1))
     }
 

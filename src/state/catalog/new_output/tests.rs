@@ -26,7 +26,8 @@ fn only_other_changes_than_output_outdate_a_copy() {
         (vec![check("web", "critical", "4"), check("disk", "warning", "2")], 7),
         (vec![check("web", "passing", "4"), check("disk", "warning", "3")], 8),
     ];
-    let (mut catalog, web) = (Catalog::default(), ServiceName::new("web").unwrap());
+    let mut catalog = Catalog::default();
+    let web = ServiceName::new("web").unwrap();
     for ((checks, oldest), revision) in steps.into_iter().zip(2..) {
         let command = json!({
             "op": "register", "node": "n1", "machine": {"address": "10.0.0.1"},
@@ -36,7 +37,8 @@ fn only_other_changes_than_output_outdate_a_copy() {
         let (_, changes) = apply(&mut catalog, Revision(revision), Now(0), &command);
         for known in 0..10 {
             let expected = (oldest..=revision).contains(&known);
-            let (key, known) = (ExcerptKey::Service(web.clone()), Revision(known));
+            let key = ExcerptKey::Service(web.clone());
+            let known = Revision(known);
             assert_eq!(catalog.is_excerpt_current(&key, known), expected, "{revision} {known}");
             assert_eq!(catalog.are_all_services_current(known), expected);
         }
@@ -56,9 +58,11 @@ fn every_change_of_a_copy_outdates_it_and_wakes_its_subscribers() {
         }
         nodes
     };
-    let (mut catalog, mut rng) = (Catalog::default(), fastrand::Rng::with_seed(1));
+    let mut catalog = Catalog::default();
+    let mut rng = fastrand::Rng::with_seed(1);
     for revision in (2..3_000).map(Revision) {
-        let (before, command) = (catalog.clone(), random_command(&mut rng));
+        let before = catalog.clone();
+        let command = random_command(&mut rng);
         let (_, changes) = apply(&mut catalog, revision, Now(revision.0), &command);
         for service in before.services().chain(catalog.services()) {
             let key = ExcerptKey::Service(service.name.clone());

@@ -240,7 +240,8 @@ impl Catalog {
 
     pub(in crate::catalog) fn put_prepared_query(&mut self, query: &Arc<PreparedQuery>) {
         self.remove_prepared_query(&query.id);
-        let (id, name) = (query.id.clone(), query.folded_name());
+        let id = query.id.clone();
+        let name = query.folded_name();
         if query.is_template() {
             self.prepared_templates.insert(name.clone(), id.clone());
         }
@@ -282,9 +283,13 @@ impl Catalog {
     }
 
     pub(in crate::catalog) fn check_prepared_query_invariants(&self, violations: &mut Vec<String>) {
-        let (mut named, mut templates, mut dotted, mut bound) = (0, 0, 0, 0);
+        let mut named = 0;
+        let mut templates = 0;
+        let mut dotted = 0;
+        let mut bound = 0;
         for (id, prepared) in &self.prepared_queries {
-            let (query, name) = (&prepared.query, prepared.query.folded_name());
+            let query = &prepared.query;
+            let name = prepared.query.folded_name();
             if query.id != *id {
                 violations.push(format!("prepared query {id} is stored as {}", query.id));
             }

@@ -39,7 +39,8 @@ impl<'t> InterpolationParser<'t> {
         &mut self,
         delimiter: StringDelimiter,
     ) -> Result<InterpolatedString, InterpolationError> {
-        let (mut segments, mut literal) = (Vec::new(), String::new());
+        let mut segments = Vec::new();
+        let mut literal = String::new();
         while let Some(ch) = self.rest.chars().next() {
             if self.consume_if_next("$$") {
                 literal.push('$');

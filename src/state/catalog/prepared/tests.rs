@@ -56,7 +56,8 @@ fn parse_command(line: &str) -> Command {
                 meta,
                 locality: None,
             });
-            let (node, checks) = (NodeName::new(name).unwrap(), Vec::new());
+            let node = NodeName::new(name).unwrap();
+            let checks = Vec::new();
             Command::Register(Box::new(Registration { node, node_info, service: None, checks }))
         }
         ["session", id, node] => Command::SessionCreate(Box::new(Session {

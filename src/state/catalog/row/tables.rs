@@ -96,7 +96,8 @@ tables! {
         }),
         value: {
             let stored = catalog.zones.get(zone)?;
-            let (records, is_reset) = (stored.names.get(name)?.to_vec(), stored.is_reset);
+            let records = stored.names.get(name)?.to_vec();
+            let is_reset = stored.is_reset;
             ZoneNameRow { zone: zone.clone(), name: name.clone(), records, is_reset }
         },
         load: |ZoneNameRow { zone, name, records, is_reset }| {

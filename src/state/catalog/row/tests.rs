@@ -16,7 +16,8 @@ fn size_estimate_is_close_to_actual() {
             apply(&mut catalog, Revision(revision), Now(0), &random_command(&mut rng));
         }
         let rows = catalog.rows().map(|(key, value)| key.to_bytes().len() + value.len());
-        let (exact, estimate) = (rows.sum::<usize>() as u64, catalog.estimated_bytes());
+        let exact = rows.sum::<usize>() as u64;
+        let estimate = catalog.estimated_bytes();
         assert!(
             exact / 3 < estimate && estimate < exact * 3,
             "seed {seed}: {estimate} for {exact}"

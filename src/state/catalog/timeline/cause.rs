@@ -104,8 +104,8 @@ pub(super) fn describe_change(
     let kind = EventKind::from_transition(eligibility.map(|it| it.is_in_dns(false, false)));
     let is_conditional =
         eligibility.iter().any(|it| matches!(it, Eligibility::Warning | Eligibility::Failing));
-    let (eligibility, detail) =
-        (is_conditional.then_some(eligibility), redacted_first_line(&detail));
+    let eligibility = is_conditional.then_some(eligibility);
+    let detail = redacted_first_line(&detail);
     Some(ServiceEvent { kind, eligibility, action, by, detail, ..ServiceEvent::default() })
 }
 
@@ -160,7 +160,8 @@ fn list_edits(old: &Instance, new: &Instance) -> Vec<String> {
 
 /// Lists the tags of `instance` that `other` lacks.
 fn describe_missing_tags(instance: &Instance, other: &Instance, verb: &str) -> Option<String> {
-    let (tags, others) = (&instance.service.tags, &other.service.tags);
+    let tags = &instance.service.tags;
+    let others = &other.service.tags;
     if tags == others {
         return None;
     }

@@ -152,7 +152,8 @@ impl Tally {
     ) -> Vec<ServiceEvent> {
         let [before, after] =
             entries.map(|it| it.map(|it| it.instances.clone()).unwrap_or_default());
-        let (mut events, mut omitted) = (Vec::new(), 0_usize);
+        let mut events = Vec::new();
+        let mut omitted = 0_usize;
         for (key, old, new) in diff_rows(&before, &after, None) {
             self.count(old, -1);
             self.count(new, 1);
@@ -170,15 +171,16 @@ impl Tally {
                 continue;
             };
             if events.len() < INSTANCES_LISTED_MAX {
-                let (node, id, counts) =
-                    (Some(key.0.clone()), key.1.to_string(), Some(self.counts));
+                let node = Some(key.0.clone());
+                let id = key.1.to_string();
+                let counts = Some(self.counts);
                 events.push(ServiceEvent { node, id, counts, ..event });
             } else {
                 omitted += 1;
             }
         }
-        let (counts, has_moved) =
-            (Some(self.counts), events.iter().any(|it| it.kind != EventKind::Changed));
+        let counts = Some(self.counts);
+        let has_moved = events.iter().any(|it| it.kind != EventKind::Changed);
         if 0 < omitted {
             let action = format!("{omitted} more instances changed at the same time");
             events.push(ServiceEvent { counts, action, ..ServiceEvent::default() });
@@ -203,7 +205,8 @@ impl Tally {
     fn count(&mut self, instance: Option<&Instance>, change: i32) {
         let Some(instance) = instance else { return };
         let add = |count: &mut u32| *count = count.saturating_add_signed(change);
-        let (eligibility, priority) = (instance.eligibility(), instance.service.priority);
+        let eligibility = instance.eligibility();
+        let priority = instance.service.priority;
         self.counts.add(eligibility, change);
         match find_cause(instance).0 {
             CheckCause::Starting => add(&mut self.counts.starting),

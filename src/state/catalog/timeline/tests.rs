@@ -90,10 +90,12 @@ fn events_explain_each_change() {
 /// The maps are large enough for a comparison to skip shared subtrees.
 #[test]
 fn latest_event_has_the_counts_of_the_catalog() {
-    let (mut recording, mut latest) = (Recording::default(), BTreeMap::new());
+    let mut recording = Recording::default();
+    let mut latest = BTreeMap::new();
     let mut rng = fastrand::Rng::with_seed(1);
     for _ in 0..3_000 {
-        let (node, id) = (format!("n{}", rng.u8(..8)), format!("i{}", rng.u8(..150)));
+        let node = format!("n{}", rng.u8(..8));
+        let id = format!("i{}", rng.u8(..150));
         let name = format!("s{}", if rng.bool() { 0 } else { rng.u16(..600) });
         let command = match rng.u8(..10) {
             0 => check(&node, "disk", if rng.bool() { "passing" } else { "critical" }, ""),

@@ -134,7 +134,8 @@ fn sample_check(service: Option<CheckedService>) -> Check {
 fn schemas_match_the_json_types() {
     let acl = Authorizer::allow_all();
     for is_full in [true, false] {
-        let (node, service) = (Arc::new(sample_node(is_full)), Arc::new(sample_service(is_full)));
+        let node = Arc::new(sample_node(is_full));
+        let service = Arc::new(sample_service(is_full));
         let checks = if is_full { vec![Arc::new(sample_check(None))] } else { Vec::new() };
         check(FilterSchema::NODE, &NodeJson::new(&node, "dc1"));
         check(FilterSchema::SERVICE, &ServiceJson::new(&service));

@@ -90,7 +90,8 @@ impl Coordinate {
     /// positive.
     #[must_use]
     pub fn estimate_rtt(&self, other: &Self) -> Duration {
-        let (this, other) = (self.values(), other.values());
+        let this = self.values();
+        let other = other.values();
         let raw = this.distance(&other);
         let adjusted = raw + this.adjustment + other.adjustment;
         let seconds = if 0.0 < adjusted { adjusted } else { raw };

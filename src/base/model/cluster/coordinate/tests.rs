@@ -10,7 +10,8 @@ fn coordinate_at(x: f64, adjustment: f64, height: f64) -> Result<Coordinate, Coo
 
 fn check(one: (f64, f64, f64), other: (f64, f64, f64), expected: Duration) {
     let make = |(x, adjustment, height)| coordinate_at(x, adjustment, height).unwrap();
-    let (one, other) = (make(one), make(other));
+    let one = make(one);
+    let other = make(other);
     assert_eq!(one.estimate_rtt(&other), expected);
     assert_eq!(other.estimate_rtt(&one), expected, "reverse direction");
 }

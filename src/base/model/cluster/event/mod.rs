@@ -74,8 +74,8 @@ impl EventFilter {
         if !tag.is_empty() && service.is_empty() {
             return Err(EventError::TagWithoutService);
         }
-        let (node, service) =
-            (compile_pattern("node", node)?, compile_pattern("service", service)?);
+        let node = compile_pattern("node", node)?;
+        let service = compile_pattern("service", service)?;
         Ok(Self { node, service, tag: compile_pattern("tag", tag)? })
     }
 

@@ -234,7 +234,8 @@ impl DnsConfig {
     /// Creates a configuration with Consul's defaults.
     #[must_use]
     pub fn new(datacenter: Datacenter, node: NodeName) -> Self {
-        let (domain, settings) = ("consul".to_owned(), DnsSettings::default());
+        let domain = "consul".to_owned();
+        let settings = DnsSettings::default();
         Self {
             domain,
             alt_domain: None,

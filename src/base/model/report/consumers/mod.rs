@@ -140,7 +140,8 @@ struct Partition {
 
 impl Partition {
     fn new(queued_max: usize, records_max: usize) -> Self {
-        let ((sender, queue), table) = (sync_channel(queued_max), ConsumerTable::new(records_max));
+        let (sender, queue) = sync_channel(queued_max);
+        let table = ConsumerTable::new(records_max);
         Self { sender, queue: queue.into(), table: table.into(), is_truncated: false.into() }
     }
 

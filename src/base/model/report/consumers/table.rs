@@ -92,7 +92,8 @@ fn evict_quarter(lists: &mut [&mut Vec<ConsumerEntry>]) -> usize {
     let entries = lists.iter().flat_map(|list| list.iter());
     let mut ranks: Vec<_> = entries.map(ConsumerEntry::rank).zip(0_usize..).collect();
     let count = ranks.len() / 4;
-    let (cutoff, mut position) = (*ranks.select_nth_unstable(count).1, 0);
+    let cutoff = *ranks.select_nth_unstable(count).1;
+    let mut position = 0;
     for list in lists {
         list.retain(|entry| {
             position += 1;

@@ -31,7 +31,8 @@ fn random_names_and_addresses_displace_no_other_consumer() {
     log.record((&service("db"), true), &consumer(0), Now(0), 0);
     log.record((&service("web"), true), &consumer(0), Now(0), 1);
     for number in 1..scaled(20_000, 200_000) {
-        let (random, now) = (service(&format!("x{number}")), Now(number.into()));
+        let random = service(&format!("x{number}"));
+        let now = Now(number.into());
         recorder.record(&random, false, address(number), now);
         log.record((&random, false), &consumer(number), now, 0);
         log.record((&service("web"), true), &consumer(number), now, 0);

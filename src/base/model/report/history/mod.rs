@@ -124,7 +124,8 @@ impl HistoryLog {
                 record.is_failing &= entry.is_definition_change() && !record.is_deregistered;
             }
         }
-        let (mut counts, mut ranked) = (BTreeMap::new(), Vec::new());
+        let mut counts = BTreeMap::new();
+        let mut ranked = Vec::new();
         for (age, entry) in self.entries.iter().rev().enumerate() {
             let subject = subjects.get_key_value(&(&entry.node, &entry.service));
             let group = subject.map(|(key, it)| (!it.is_deregistered).then_some(key));

@@ -57,13 +57,16 @@ pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
 }
 
 fn summarize_entry_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
-    let (first, last) = (group.first()?, group.last()?);
+    let first = group.first()?;
+    let last = group.last()?;
     let failures: Vec<Now> = group
         .iter()
         .filter(|it| it.is_check_turning_critical() && !it.is_in_maintenance)
         .map(|it| it.time)
         .collect();
-    let (node, kind, flaps) = (&first.node, first.kind, is_flapping(&failures));
+    let node = &first.node;
+    let kind = first.kind;
+    let flaps = is_flapping(&failures);
     let states = format_value_sequence(group.iter().map(|entry| entry.state.as_str()));
     let text = match kind {
         HistoryKind::Leader => {
@@ -74,8 +77,8 @@ fn summarize_entry_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
         }
         HistoryKind::Node => format!("node {node}: {states}"),
         HistoryKind::Service => {
-            let (name, nodes): (_, BTreeSet<_>) =
-                (first.service.as_ref()?, group.iter().map(|it| &it.node).collect());
+            let name = first.service.as_ref()?;
+            let nodes: BTreeSet<_> = group.iter().map(|it| &it.node).collect();
             match nodes.len() {
                 1 => format!("service `{name}` on {node}: {states}"),
                 count => format!("service `{name}` on {count} nodes: {states}"),
@@ -87,7 +90,9 @@ fn summarize_entry_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
                 .rfind(|it| it.state != HealthStatus::Passing.as_str() && !it.output.is_empty());
             let output =
                 last_failure.map(|entry| format!(" ({})", entry.output)).unwrap_or_default();
-            let (id, count, now) = (&first.id, failures.len(), &last.state);
+            let id = &first.id;
+            let count = failures.len();
+            let now = &last.state;
             if flaps {
                 format!("check `{id}` on {node} flaps: critical {count} times, now {now}{output}")
             } else {

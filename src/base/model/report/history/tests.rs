@@ -3,7 +3,8 @@ use expect_test::expect;
 use super::*;
 
 fn entry(minute: u64, kind: HistoryKind, id: &str, state: &str) -> HistoryEntry {
-    let (time, service) = (Now(minute * 60_000), ServiceName::new("web").ok());
+    let time = Now(minute * 60_000);
+    let service = ServiceName::new("web").ok();
     HistoryEntry {
         time,
         kind,

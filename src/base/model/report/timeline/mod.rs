@@ -172,7 +172,8 @@ impl TimelineExtract {
                 before.add(old, 1);
                 before.add(new, -1);
             }
-            let (was_open, is_open) = (apply(&mut before, &name), apply(&mut after, &name));
+            let was_open = apply(&mut before, &name);
+            let is_open = apply(&mut after, &name);
             for event in events {
                 event.counts.as_mut().map(|counts| apply(counts, &name));
                 let Some([old, new]) = event.transition() else { continue };

@@ -97,7 +97,9 @@ impl TimelineReport {
     #[must_use]
     pub fn merge(extracts: Vec<TimelineExtract>, window: &Range<Now>) -> Self {
         let is_truncated = extracts.iter().any(|it| it.is_truncated);
-        let (mut coverage, mut leaderless, mut events) = (Vec::new(), Vec::new(), Vec::new());
+        let mut coverage = Vec::new();
+        let mut leaderless = Vec::new();
+        let mut events = Vec::new();
         let mut steps = BTreeMap::<ServiceName, Steps>::new();
         for extract in extracts {
             coverage.extend(extract.coverage);
@@ -178,7 +180,8 @@ fn merge_events(
 ) -> Vec<ReportedEvent> {
     // An older server has the same event with fewer fields, and may give it a lower number.
     events.sort_by_key(|it| (it.at, it.eligibility.is_none()));
-    let (mut problems, mut seen) = (BTreeMap::new(), BTreeSet::new());
+    let mut problems = BTreeMap::new();
+    let mut seen = BTreeSet::new();
     let reported = events.into_iter().filter_map(|event| {
         let steps = event.service.as_ref().and_then(|name| steps.get(name));
         let before = steps.and_then(|it| it.range(..event.at).next_back()).map(|(_, it)| *it);

@@ -73,7 +73,8 @@ impl TimelineStore {
     pub fn has_lasting_outage(&self, service: &ServiceName, now: Now) -> bool {
         let events = self.timelines.get(&Some(service.clone())).into_iter();
         let events = events.flat_map(Timeline::events).rev().take(TIMELINE_EVENTS_MAX);
-        let (mut end, mut outage) = (now, Duration::ZERO);
+        let mut end = now;
+        let mut outage = Duration::ZERO;
         for (start, counts) in events.filter_map(|it| Some((it.at.time, it.counts?))) {
             let length = std::mem::replace(&mut end, start).since(start);
             if counts.in_dns == 0 && counts.maintenance < counts.instances {

@@ -24,7 +24,8 @@ pub(super) fn select_events(events: &[(&ServiceEvent, usize)], budget: usize) ->
         return vec![true; events.len()];
     }
     let ranks = rank_events(events);
-    let (mut selected, mut used) = (vec![false; events.len()], 0);
+    let mut selected = vec![false; events.len()];
+    let mut used = 0;
     let newest_bytes = events.last().map_or(0, |(_, size)| *size).max(budget / 2).min(budget);
     for (limit, least) in [
         (newest_bytes, Importance::Routine),
@@ -53,7 +54,8 @@ fn rank_events(events: &[(&ServiceEvent, usize)]) -> Vec<Importance> {
     failures.retain(|_, times| is_flapping(times));
     // A step's state lasts until the next one that remains. Each change of the state after an
     // important step is therefore as important, until the service is up again.
-    let (mut inherited, mut previous) = (Importance::Routine, None);
+    let mut inherited = Importance::Routine;
+    let mut previous = None;
     let rank = |(index, (event, _)): (usize, &(&ServiceEvent, usize))| {
         let Some(counts) = event.counts else { return Importance::Symptom };
         let state = (counts.state(), counts.is_down());

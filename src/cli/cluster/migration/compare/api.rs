@@ -49,10 +49,8 @@ pub(super) fn collect_catalog_for_comparison(
         for service in node.services.values() {
             let name = str_field(service, "Service").to_lowercase();
             if service_filter.is_none_or(|service_filter| service_filter == name) {
-                let (id, fields) = (
-                    str_field(service, "ID"),
-                    select_non_empty_fields(service, "Address Port Tags Meta Weights"),
-                );
+                let id = str_field(service, "ID");
+                let fields = select_non_empty_fields(service, "Address Port Tags Meta Weights");
                 let answer = answers.get_or_insert_answer(format!("service {name}"));
                 *answer.add(format!("{id} on {key} {fields}")) =
                     fact((name == CONSUL_SERVICE).then_some(SERVERS_EXEMPTION));
@@ -130,8 +128,8 @@ pub(super) fn collect_prepared_queries(
 ) -> Result<(), CliError> {
     for query in cluster.get_json("/v1/query")?.as_array().into_iter().flatten() {
         let part = |name| query.get(name).unwrap_or(&Value::Null);
-        let (name, is_template) =
-            (str_field(query, "Name"), !str_field(part("Template"), "Type").is_empty());
+        let name = str_field(query, "Name");
+        let is_template = !str_field(part("Template"), "Type").is_empty();
         if name.is_empty() && !is_template {
             continue;
         }

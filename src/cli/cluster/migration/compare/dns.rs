@@ -42,7 +42,8 @@ pub(super) fn build_dns_questions(
     service_filter: Option<&str>,
     domain: &str,
 ) -> Vec<ComparisonQuestion> {
-    let (mut names, mut servers) = (BTreeMap::new(), BTreeSet::new());
+    let mut names = BTreeMap::new();
+    let mut servers = BTreeSet::new();
     for (key, node) in dumps.into_iter().flat_map(|dump| &dump.0) {
         let name = format!("{key}.node.{domain}");
         servers.extend(node.is_server.then(|| name.clone()));

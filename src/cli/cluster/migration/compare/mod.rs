@@ -104,8 +104,8 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     ensure_distinct_clusters(&mut old, &mut new)?;
     let service = flags.service.as_deref().map(str::to_lowercase);
     let mut compare = |question_filter: Option<&BTreeSet<String>>| {
-        let (mut before, mut after) =
-            (old.collect_answers(service.as_deref())?, new.collect_answers(service.as_deref())?);
+        let mut before = old.collect_answers(service.as_deref())?;
+        let mut after = new.collect_answers(service.as_deref())?;
         let mut questions = dns::build_dns_questions(
             [&before.dump, &after.dump],
             service.as_deref(),

@@ -58,11 +58,13 @@ impl ComparisonReport {
         let awaited = agents
             .filter(|(_, check)| str_field(check, "Output").starts_with(AWAITING_AGENT_PREFIX));
         let awaited: BTreeSet<&String> = awaited.map(|(key, _)| key).collect();
-        let (empty, mut differences) = (AnswerFacts::default(), BTreeMap::new());
+        let empty = AnswerFacts::default();
+        let mut differences = BTreeMap::new();
         for &question in &questions {
             let [before, after] =
                 [old, new].map(|it| it.by_question.get(question).unwrap_or(&empty));
-            let (missing, extra) = (before.difference(after), after.difference(before));
+            let missing = before.difference(after);
+            let extra = after.difference(before);
             let facts = || missing.iter().chain(&extra).map(|(_, fact)| fact);
             let Some(first) = facts().next() else { continue };
             let are_all_exempt = facts().all(|fact| fact.exemption.is_some());
@@ -139,7 +141,8 @@ impl ComparisonReport {
             .chain(self.hint_if_dns_has_no_records())
             .chain(self.notes.iter().cloned())
             .collect();
-        let (questions, different) = (self.questions, self.differences_to_print(false).count());
+        let questions = self.questions;
+        let different = self.differences_to_print(false).count();
         let by_design = self.differences.len() - different;
         let hint = if show_all || by_design == 0 { "" } else { " (-all shows them)" };
         lines.push(format!(

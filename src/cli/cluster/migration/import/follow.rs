@@ -176,7 +176,8 @@ impl<'a> CatalogCopier<'a> {
             }
         }
         if std::mem::replace(&mut self.index, index) == 0 || counts != [0, 0] {
-            let ([written, removed], nodes) = (counts, source.0.len());
+            let [written, removed] = counts;
+            let nodes = source.0.len();
             // Ignore write errors, so that the import continues if stdout is closed.
             let _ = self.output.print_text(&format!(
                 "index {index}, nodes {nodes}: {written} written, {removed} removed"
@@ -194,7 +195,8 @@ impl<'a> CatalogCopier<'a> {
             .with_param("index", Some(self.index.to_string()))
             .with_param("wait", Some(BLOCKING_WAIT.to_owned()));
         let response = self.old.send(&request).await?;
-        let (index, has_leader) = (response.index, response.has_leader);
+        let index = response.index;
+        let has_leader = response.has_leader;
         let mut source = CatalogDump::new(&decode_json(
             OLD_CLUSTER_CONTEXT,
             &response.into_body(OLD_CLUSTER_CONTEXT)?,

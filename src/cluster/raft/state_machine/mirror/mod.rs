@@ -197,7 +197,8 @@ impl CatalogMirror {
     /// Rewrites the database if its journals and obsolete files add more than a quarter to its tables.
     /// fjall would delete those only after many more writes.
     pub(in crate::raft) fn shrink(self, state: &Replica, health: &DiskHealth) -> io::Result<Self> {
-        let (total, tables) = (self.0.bytes_on_disk()?, self.0.rows.disk_space());
+        let total = self.0.bytes_on_disk()?;
+        let tables = self.0.rows.disk_space();
         let is_due = tables + SHRINK_BYTES_MIN.max(tables / 4) < total;
         if is_due && health.has_free_space(total) { self.rewrite(state) } else { Ok(self) }
     }

@@ -30,7 +30,8 @@ impl MirrorFixture {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (mirror, state) = CatalogMirror::open(&dir.path().join("state")).unwrap();
-        let (dirty, health) = (DirtyRows::default(), DiskHealth::new(None, 0));
+        let dirty = DirtyRows::default();
+        let health = DiskHealth::new(None, 0);
         Self { state, dirty, mirror: Some(mirror), health, dir }
     }
 
@@ -46,7 +47,8 @@ impl MirrorFixture {
     }
 
     fn flush(&mut self) {
-        let (mirror, dirty) = (self.mirror.take().unwrap(), std::mem::take(&mut self.dirty));
+        let mirror = self.mirror.take().unwrap();
+        let dirty = std::mem::take(&mut self.dirty);
         self.mirror = Some(mirror.write(&self.state, &dirty, &self.health).unwrap());
     }
 
@@ -142,7 +144,8 @@ fn bloated_mirror_is_compacted() {
     };
     let mut disk_bytes = 0;
     while disk_bytes <= BLOAT_BYTES + 1024 * 1024 {
-        let (key, value) = (KvKey::new("a").unwrap(), value.clone().into());
+        let key = KvKey::new("a").unwrap();
+        let value = value.clone().into();
         let revision = fixture.state.catalog.table_revisions().applied.0;
         fixture.apply(&Command::KvSet(KvSet { key, value, flags: revision, cas: None }));
         fixture.flush();
@@ -157,7 +160,8 @@ fn bloated_mirror_is_compacted() {
 fn shrinking_frees_the_journal_once() {
     let mut fixture = MirrorFixture::new();
     for number in 0..80 {
-        let (key, value) = (KvKey::new(format!("k{number}")).unwrap(), vec![1; 1 << 18].into());
+        let key = KvKey::new(format!("k{number}")).unwrap();
+        let value = vec![1; 1 << 18].into();
         fixture.apply(&Command::KvSet(KvSet { key, value, flags: 0, cas: None }));
         fixture.flush();
     }

@@ -55,7 +55,8 @@ fn a_query(name: &str) -> UpstreamQuery {
 }
 
 fn test_options() -> ForwarderOptions {
-    let (resolv_conf, resolved_upstreams) = ("/nonexistent".into(), "/nonexistent".into());
+    let resolv_conf = "/nonexistent".into();
+    let resolved_upstreams = "/nonexistent".into();
     ForwarderOptions { resolv_conf, resolved_upstreams, ..ForwarderOptions::default() }
 }
 
@@ -71,7 +72,8 @@ async fn start_recursors(script: &[RecursorScript]) -> Vec<ScriptedRecursor> {
 }
 
 fn forwarder(config: &ForwardConfig, options: ForwarderOptions) -> Forwarder {
-    let (hosts, clock) = (HostAddresses::new(), MonotonicClock::Manual(0.into()));
+    let hosts = HostAddresses::new();
+    let clock = MonotonicClock::Manual(0.into());
     Forwarder::with_options(config, hosts, Vec::new(), 1, (options, clock)).unwrap()
 }
 
@@ -416,7 +418,9 @@ async fn queries_beyond_in_flight_limit_fail_fast() {
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), options);
     forwarder.answer_from_cache_or_recursors(a_query("known.example.")).await;
     advance_clock(&forwarder, Duration::from_secs(61));
-    let (a, b, c) = (a_query("a.example."), a_query("b.example."), a_query("c.example."));
+    let a = a_query("a.example.");
+    let b = a_query("b.example.");
+    let c = a_query("c.example.");
     let waits = async {
         join_all([
             forwarder.answer_from_cache_or_recursors(a.clone()),
@@ -450,10 +454,12 @@ async fn looped_query_joins_its_own_fetch() {
     let config = ForwardConfig { recursors, timeout: SHORT_TIMEOUT, ..Default::default() };
     let forwarder = Arc::new(forwarder(&config, test_options()));
     let received = Arc::new(AtomicUsize::new(0));
-    let (back, count) = (Arc::clone(&forwarder), Arc::clone(&received));
+    let back = Arc::clone(&forwarder);
+    let count = Arc::clone(&received);
     let mut recursor = JoinSet::new();
     recursor.spawn(async move {
-        let (mut buffer, mut fetches) = (vec![0; 4096], JoinSet::new());
+        let mut buffer = vec![0; 4096];
+        let mut fetches = JoinSet::new();
         while let Ok(length) = socket.recv(&mut buffer).await {
             let query = Message::from_vec(&buffer[..length]).unwrap();
             let name = query.queries[0].name().clone();

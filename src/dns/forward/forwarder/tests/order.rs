@@ -184,8 +184,8 @@ async fn recursor_hostnames_use_system_resolver() {
 async fn reload_expires_the_cache() {
     let script: RecursorScript = (&[&[Answer]], &[&[Silence]]);
     let recursors = start_recursors(&[script, script]).await;
-    let (first, second) =
-        (config(&recursors[..1], LONG_TIMEOUT), config(&recursors[1..], LONG_TIMEOUT));
+    let first = config(&recursors[..1], LONG_TIMEOUT);
+    let second = config(&recursors[1..], LONG_TIMEOUT);
     let forwarder = forwarder(&first, test_options());
     forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     forwarder

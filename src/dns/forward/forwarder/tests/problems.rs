@@ -29,7 +29,8 @@ async fn probe_twice(forwarder: &Forwarder) {
 #[tokio::test]
 async fn problem_lasts_while_all_recursors_are_down() {
     let mut recursors = start_recursors(&[(&[&[Answer]], &[]), (&[&[Answer]], &[])]).await;
-    let (config, address) = (config(&recursors, LONG_TIMEOUT), recursors[0].address);
+    let config = config(&recursors, LONG_TIMEOUT);
+    let address = recursors[0].address;
     let forwarder = forwarder(&config, test_options());
     let cause = watch_cause(&forwarder);
     recursors.remove(0).stop().await;
@@ -73,7 +74,8 @@ async fn loop_is_a_problem_until_the_recursor_is_removed() {
 #[tokio::test(start_paused = true)]
 async fn system_follows_the_upstream_servers_of_resolved() {
     let dir = tempfile::tempdir().unwrap();
-    let (resolv_conf, upstreams) = (dir.path().join("resolv.conf"), dir.path().join("upstreams"));
+    let resolv_conf = dir.path().join("resolv.conf");
+    let upstreams = dir.path().join("upstreams");
     fs_err::write(&resolv_conf, "nameserver 127.0.0.53\n").unwrap();
     fs_err::write(&upstreams, "# No DNS servers known.\n").unwrap();
     let options =

@@ -120,7 +120,8 @@ impl AnswerContext<'_> {
         &self,
         service: &ServiceEntry,
     ) -> ServiceDnsSettings {
-        let (settings, name) = (&self.config().settings, service.name.folded());
+        let settings = &self.config().settings;
+        let name = service.name.folded();
         ServiceDnsSettings {
             ttl: settings.service_ttl.lookup(name),
             answers: settings.answers.lookup(name),
@@ -135,7 +136,8 @@ impl AnswerContext<'_> {
         service: &ServiceEntry,
         selection: &Selection<'_>,
     ) -> ServiceDnsSettings {
-        let (settings, failing_open) = (self.service_settings(service), selection.failing_open);
+        let settings = self.service_settings(service);
+        let failing_open = selection.failing_open;
         let ttl = if failing_open.is_some() { Ttl(0) } else { settings.ttl };
         ServiceDnsSettings { ttl, failing_open, ..settings }
     }
@@ -315,7 +317,8 @@ impl AnswerContext<'_> {
             if bytes_max < bytes {
                 break;
             }
-            let (instance, node) = (candidate.instance, &candidate.instance.node);
+            let instance = candidate.instance;
+            let node = &candidate.instance.node;
             let has_txt = is_meta_txt_enabled && glue::node_meta_fits_srv_answer(&node.meta);
             let is_named = has_txt || candidate.address.is_node_address;
             let node_name = is_named.then(|| node_name(&node.name, self.domain())).flatten();
@@ -325,7 +328,8 @@ impl AnswerContext<'_> {
                 continue;
             };
             // The same target and port may be registered twice, under two ids or on two nodes.
-            let (key, port) = (resolved.key, candidate.port);
+            let key = resolved.key;
+            let port = candidate.port;
             if let Some(first) = seen.get((key, port)) {
                 observe(instance, InstanceOutcome::Duplicate(first));
                 continue;
@@ -365,7 +369,8 @@ impl AnswerContext<'_> {
             .requested_port(instance)
             .or_else(|| self.network_scope_for_client().tagged_port(&service.tagged_addresses))
             .unwrap_or(service.port);
-        let (priority, weight) = (service.priority, dns_settings.weight(instance));
+        let priority = service.priority;
+        let weight = dns_settings.weight(instance);
         SrvCandidate { instance, address: self.instance_address(instance), priority, weight, port }
     }
 
@@ -387,7 +392,8 @@ impl AnswerContext<'_> {
         node_name: Option<&WireName>,
     ) -> Option<ResolvedSrvTarget<'i>> {
         if let Some(host) = address.cname_target() {
-            let (key, name) = (SrvTargetKey::Host(host), parse_host_name(host)?);
+            let key = SrvTargetKey::Host(host);
+            let name = parse_host_name(host)?;
             return Some(ResolvedSrvTarget { key, name, ips: DualStackAddress::default() });
         }
         let ips = address.ips;

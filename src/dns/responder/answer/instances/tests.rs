@@ -44,8 +44,8 @@ fn query_answers(
     worker: &mut DnsWorker,
 ) -> (BTreeSet<String>, bool) {
     let bytes = build_query("web.service.consul", qtype, &QueryOptions::default(), 7).unwrap();
-    let (incoming, mut reply) =
-        (IncomingQuery { bytes: &bytes, transport, source: client_address(5353) }, Vec::new());
+    let incoming = IncomingQuery { bytes: &bytes, transport, source: client_address(5353) };
+    let mut reply = Vec::new();
     let disposition = respond(context, &incoming, worker, &mut reply);
     let QueryDisposition::Reply(stats) = disposition else { panic!("no reply") };
     let text = text::format_message(&reply);
@@ -55,8 +55,8 @@ fn query_answers(
 
 #[test]
 fn large_service_is_resampled_every_second() {
-    let (view, config) =
-        (view_with_instances(5_000, 5_000), Arc::new(ResponderConfig::new(test_config())));
+    let view = view_with_instances(5_000, 5_000);
+    let config = Arc::new(ResponderConfig::new(test_config()));
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
     for qtype in ["A", "SRV"] {
         let mut query_at = |now| {
@@ -86,8 +86,8 @@ fn large_service_is_resampled_every_second() {
 
 #[test]
 fn shared_addresses_are_deduplicated_not_sampled() {
-    let (view, config) =
-        (view_with_instances(5_000, 50), Arc::new(ResponderConfig::new(test_config())));
+    let view = view_with_instances(5_000, 50);
+    let config = Arc::new(ResponderConfig::new(test_config()));
     let context = query_context(&view, &config);
     for seed in 0..10 {
         let mut worker = DnsWorker::without_cache(fastrand::Rng::with_seed(seed));

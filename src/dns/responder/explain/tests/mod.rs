@@ -155,7 +155,8 @@ fn explain_and_verify(case: ExplainCase<'_>) -> super::DnsExplanation {
     let node = NodeName::new("agent").unwrap();
     let mut config = DnsConfig::new(Datacenter::new("dc1").unwrap(), node);
     (case.configure)(&mut config);
-    let (config, zones) = (Arc::new(ResponderConfig::new(config)), Arc::<ZoneSet>::default());
+    let config = Arc::new(ResponderConfig::new(config));
+    let zones = Arc::<ZoneSet>::default();
     let acl = Authorizer::allow_all();
     let context = build_context(&view, &acl, &config, &zones);
     let (name, kind) = case.question.split_once(' ').unwrap();
@@ -528,7 +529,8 @@ fn check_description_has_time_and_first_output_line() {
         assert_eq!(describe_check(Some(&Arc::new(check)), Now(0)), expected);
     };
     show(serde_json::json!({ "has_result": false }), "node check `c` is starting");
-    let (output, since) = ("\n \u{1b}[2Jdisk \u{202e}full\nmore", 1_795_450_370_000_u64);
+    let output = "\n \u{1b}[2Jdisk \u{202e}full\nmore";
+    let since = 1_795_450_370_000_u64;
     show(
         serde_json::json!({ "output": output, "status_since": since }),
         "node check `c` is critical since 2026-11-23T16:12:50Z: \" [2Jdisk  full\"",

@@ -23,12 +23,13 @@ fn dns_explanation_status_and_history_agree_at_servers_and_client_agents() {
         Arc::make_mut(&mut config.settings.selection)
             .fail_open
             .insert("web", rng.choice([None, Some(0), Some(50), Some(100)]).unwrap());
-        let (only_passing, policy) =
-            (config.settings.only_passing, Arc::clone(&config.settings.selection));
+        let only_passing = config.settings.only_passing;
+        let policy = Arc::clone(&config.settings.selection);
         let config = Arc::new(ResponderConfig::new(config));
         let evaluator = HealthEvaluator::new(&policy, only_passing, &NoOutages, Now(1));
         let (mut server, mut client, mut deriver) = <(Catalog, Catalog, EventDeriver)>::default();
-        let (mut before, mut recorded) = (BTreeSet::new(), 0);
+        let mut before = BTreeSet::new();
+        let mut recorded = 0;
         for revision in (1..25).map(Revision) {
             let port = rng.u16(1..5);
             let (_, changes) =
@@ -92,7 +93,9 @@ fn random_registration(port: u16, rng: &mut fastrand::Rng) -> Command {
 
 /// Returns the ports of the SRV answer, after comparing them with the explanation.
 fn resolve_and_explain(catalog: &Catalog, config: &Arc<ResponderConfig>) -> BTreeSet<u16> {
-    let (view, acl, zones) = (View::new(catalog.clone()), Authorizer::allow_all(), Arc::default());
+    let view = View::new(catalog.clone());
+    let acl = Authorizer::allow_all();
+    let zones = Arc::default();
     let context = build_context(&view, &acl, config, &zones);
     let bytes = build_query("web.service.consul", "SRV", &QueryOptions::default(), 7).unwrap();
     let query = IncomingQuery {
@@ -100,7 +103,8 @@ fn resolve_and_explain(catalog: &Catalog, config: &Arc<ResponderConfig>) -> BTre
         transport: DnsTransport::Tcp,
         source: (Ipv4Addr::LOCALHOST, 1).into(),
     };
-    let (mut rng, mut out) = (fastrand::Rng::with_seed(1), Vec::new());
+    let mut rng = fastrand::Rng::with_seed(1);
+    let mut out = Vec::new();
     let _ = respond(&context, &query, &mut DnsWorker::without_cache(rng.fork()), &mut out);
     let answers = Message::from_vec(&out).unwrap().answers.into_iter();
     let ports = answers

@@ -117,7 +117,8 @@ fn legacy_unfolded_records_compare_case_insensitively() {
 
 #[test]
 fn older_server_reaches_same_data_and_serials() {
-    let (mut primary, mut older) = (TestPrimary::new(), TestPrimary::new());
+    let mut primary = TestPrimary::new();
+    let mut older = TestPrimary::new();
     let at_apex = |text| {
         let mut record = addition_record(text);
         record.name = parse_zone_name("z").unwrap();

@@ -57,7 +57,8 @@ async fn run_script(steps: Vec<ClientStep>) -> String {
     let (client, server) = duplex(1 << 20);
     let limiter = Arc::new(ConnectionSlots::new(8, 1));
     let slot = limiter.try_acquire(LOCALHOST).unwrap();
-    let (started, stop) = (Instant::now(), CancellationToken::new());
+    let started = Instant::now();
+    let stop = CancellationToken::new();
     let (mut reader, mut writer) = split(client);
     let stopped = stop.clone();
     let act = async move {
@@ -134,7 +135,8 @@ async fn replies_are_sent_as_soon_as_ready() {
 
 #[tokio::test(start_paused = true)]
 async fn in_flight_queries_are_answered_before_close() {
-    let (malformed, stops) = ("2s the message was not a query", "2s the server stops");
+    let malformed = "2s the message was not a query";
+    let stops = "2s the server stops";
     check(vec![Query(&["2a", "b"]), Finish], &["0s b", "2s 2a", "2s the client closed it"]).await;
     check(vec![Query(&["2a", "!", "b"])], &["2s 2a", malformed]).await;
     check(vec![Query(&["2a"]), Raw(vec![0]), Finish], &["2s 2a", malformed]).await;

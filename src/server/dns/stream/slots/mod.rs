@@ -84,8 +84,9 @@ struct ClientNetwork(IpAddr);
 impl ConnectionSlots {
     pub(super) fn new(max: usize, per_client_max: usize) -> Self {
         let evicting_max = DNS_TCP_EVICTING_MAX.min(max);
-        let (count, idle_sequence, buffered_bytes) =
-            (AtomicUsize::new(0), AtomicU64::new(0), AtomicUsize::new(0));
+        let count = AtomicUsize::new(0);
+        let idle_sequence = AtomicU64::new(0);
+        let buffered_bytes = AtomicUsize::new(0);
         Self {
             max,
             per_client_max,
@@ -128,7 +129,8 @@ impl ConnectionSlots {
     /// connection.
     fn try_make_room_for_connection(&self, table: &SlotTable, client: ClientNetwork) -> bool {
         let client_slots = table.clients.get(&client);
-        let (count, client_count) = (table.slots.len(), client_slots.map_or(0, BTreeSet::len));
+        let count = table.slots.len();
+        let client_count = client_slots.map_or(0, BTreeSet::len);
         if self.max + self.evicting_max <= count
             || self.per_client_max + self.evicting_max <= client_count
         {

@@ -65,7 +65,8 @@ fn bidi_controls_are_escaped() {
 
 #[test]
 fn long_field_is_truncated() {
-    let (fits, long) = ("é".repeat(LOG_FIELD_CHARS_MAX), "é".repeat(LOG_FIELD_CHARS_MAX + 1));
+    let fits = "é".repeat(LOG_FIELD_CHARS_MAX);
+    let long = "é".repeat(LOG_FIELD_CHARS_MAX + 1);
     assert_eq!(truncate_field(&fits), fits);
     assert_eq!(truncate_field(&long), format!("{fits}…"));
 }

@@ -86,7 +86,8 @@ fn stored_policy_takes_precedence_over_the_read_only_policy() {
         (builtin, true),
     ] {
         assert_eq!(policy.is_global_read_only(), is_builtin);
-        let (mut catalog, command) = (Catalog::default(), Command::AclPolicySet(Box::new(policy)));
+        let mut catalog = Catalog::default();
+        let command = Command::AclPolicySet(Box::new(policy));
         assert_eq!(command.log_entry_level(), CommandLevel::BASE);
         assert!(catalog.unstored_read_only_policy().is_some());
         apply(&mut catalog, Revision(1), Now(0), &command);

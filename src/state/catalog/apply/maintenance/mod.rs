@@ -33,7 +33,8 @@ pub(super) fn start(
 ) -> Reply {
     let MaintenanceStart { target, reason, accessor, duration, keeps_later_end, .. } = start;
     let awaiting = start.accepts_departed.then(|| catalog.service_awaiting(target)).flatten();
-    let (now, stored) = (catalog.tables.clock, catalog.maintenance(target));
+    let now = catalog.tables.clock;
+    let stored = catalog.maintenance(target);
     if stored.is_none()
         && !catalog.is_registered(target)
         && catalog.service_holding(target).or(awaiting).is_none()
@@ -120,7 +121,8 @@ fn hand_over_to_agents(
 ) {
     let instances: Vec<_> = catalog.instances_to_recheck(target).into_iter().cloned().collect();
     for instance in instances {
-        let (node, service) = (&instance.node.name, &instance.service.id);
+        let node = &instance.node.name;
+        let service = &instance.service.id;
         let notes = "waiting for the agent to rerun the checks".to_owned();
         let check =
             CheckRegistration::for_maintenance(Some(service), ENDING_MAINTENANCE_NAME, notes);

@@ -15,7 +15,9 @@ use crate::catalog::{Command, CommandLevel, backup};
 /// each. `wait SECONDS` lets the leader apply deadlines, and `save` is the source of `restore`.
 #[track_caller]
 pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
-    let (mut catalog, mut saved, mut now) = (Catalog::default(), Catalog::default(), Now(0));
+    let mut catalog = Catalog::default();
+    let mut saved = Catalog::default();
+    let mut now = Now(0);
     for (number, step) in (1..).zip(script.split(';')) {
         let (text, expected) = step.split_once("=>").unwrap_or((step, ""));
         let wait = text.trim().strip_prefix("wait ").map(|it| it.parse::<u64>().unwrap());

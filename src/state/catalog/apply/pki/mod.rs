@@ -45,7 +45,8 @@ pub(super) fn create_join_token(
     token: &JoinToken,
     changes: &mut Changes,
 ) -> Reply {
-    let (pki, now) = (&mut catalog.pki, catalog.tables.clock);
+    let pki = &mut catalog.pki;
+    let now = catalog.tables.clock;
     if pki.join_token(&token.secret_hash).is_some() {
         return Reply::CasMismatch;
     }
@@ -138,7 +139,8 @@ pub(super) fn remove_machine(
     record_pki_change(RowKey::Machine(machine.node.clone()), changes);
     acl::delete_token(catalog, revision, &machine.accessor, changes);
     registration::remove_node(catalog, revision, &machine.node, changes);
-    let (revoked, now) = (&mut catalog.pki.revoked, catalog.tables.clock);
+    let revoked = &mut catalog.pki.revoked;
+    let now = catalog.tables.clock;
     for (key, removed) in revoked.clone() {
         if removed.after(CERTIFICATE_TTL_MAX) < now {
             revoked.remove(&key);

@@ -71,7 +71,8 @@ pub(super) fn restore(
             return Reply::Rejected(Rejection::RestoreDamaged(reason));
         }
     };
-    let (last, now) = (restored.tables.applied, catalog.tables.clock);
+    let last = restored.tables.applied;
+    let now = catalog.tables.clock;
     let revision = revision.max(Revision(last.0.saturating_add(1)));
     let acl_bootstrapped = restored.tables.acl_bootstrapped;
     // A secondary DNS server may have the SOA serial of this cluster or of the cluster that made
@@ -172,7 +173,8 @@ impl Catalog {
     /// Returns an error if the catalog cannot be encoded.
     pub fn plan_restore(&self, id: &str, settings: RestoreSettings) -> io::Result<Vec<Command>> {
         let RestoreSettings { grace, revives_tokens, source } = settings;
-        let (mut backup, mut commands) = (BackupEncoder::new(self), Vec::new());
+        let mut backup = BackupEncoder::new(self);
+        let mut commands = Vec::new();
         let mut number = 0;
         loop {
             let mut chunk = Vec::with_capacity(RESTORE_CHUNK_BYTES);
@@ -240,7 +242,8 @@ impl Catalog {
         part: &StageRestorePart,
     ) -> Option<()> {
         if part.number == 0 && self.staged.is_none() {
-            let (restore, parts) = (part.restore.clone(), OrdMap::new());
+            let restore = part.restore.clone();
+            let parts = OrdMap::new();
             let decoded = Ok(BackupDecoder::default());
             self.staged = Some(Arc::new(StagedRestore { id: restore, parts, decoder: decoded }));
         }

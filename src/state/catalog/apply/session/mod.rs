@@ -32,7 +32,8 @@ pub(super) fn create(
     if let Err(reject) = validate_session(catalog, session) {
         return Reply::Rejected(reject);
     }
-    let (create_revision, modify_revision) = (revision, revision);
+    let create_revision = revision;
+    let modify_revision = revision;
     let session = Session { create_revision, modify_revision, ..session.clone() };
     record_session_change(catalog, revision, &session, changes);
     checks::mark_passing(catalog, revision, &session, changes);
@@ -163,7 +164,8 @@ fn delete_session(
     let until = catalog.tables.clock.after(delay);
     let locks = catalog.keys_locked_by(id);
     if !locks.is_empty() {
-        let (session, locks) = (Arc::clone(&session), locks.clone());
+        let session = Arc::clone(&session);
+        let locks = locks.clone();
         changes.invalidated_sessions.push(InvalidatedSession { session, locks, cause });
     }
     for key in locks {

@@ -14,7 +14,8 @@ fn format_locks(catalog: &Catalog) -> String {
     let mut text = String::new();
     for entry in catalog.kv_pairs_with_prefix("") {
         let holder = entry.session.map_or_else(|| "free".to_owned(), short_id);
-        let (index, at) = (entry.lock_index, entry.modify_revision);
+        let index = entry.lock_index;
+        let at = entry.modify_revision;
         let value = String::from_utf8_lossy(&entry.value);
         writeln!(text, "{} = {value}: {holder}, locked {index}, at {at}", entry.key).unwrap();
     }

@@ -56,7 +56,8 @@ fn run_operations(
     operations: &[TxnOperation],
     changes: &mut Changes,
 ) -> Result<Vec<TxnOutcome>, Vec<TxnFailure>> {
-    let (mut found, mut failures) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut failures = Vec::new();
     let mut bytes: usize = 0;
     for (index, operation) in operations.iter().enumerate() {
         match run_operation(catalog, revision, operation, changes) {

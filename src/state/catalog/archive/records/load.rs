@@ -180,8 +180,8 @@ impl RecordLoader {
                 fields_read(&["Key", "Value"])
             }
             record_type::INDEX => {
-                let (key, row): (Bytes, Bytes) =
-                    (field(record, "LictorKey")?, field(record, "LictorRow")?);
+                let key: Bytes = field(record, "LictorKey")?;
+                let row: Bytes = field(record, "LictorRow")?;
                 if !key.is_empty() && !is_uploaded_backup_chunk_row(&key) {
                     catalog.load_row(&key, &row).map_err(|error| error.to_string())?;
                 }
@@ -194,7 +194,8 @@ impl RecordLoader {
 
     fn load_registration(&mut self, record: &Value) -> Result<(), String> {
         let Self { catalog, provenance, .. } = self;
-        let (name, last_index): (NodeName, _) = (field(record, "Node")?, catalog.tables.applied);
+        let name: NodeName = field(record, "Node")?;
+        let last_index = catalog.tables.applied;
         if !catalog.nodes.contains_key(&name) {
             let mut node = Node::unpack(record)?;
             if node.modify_revision == Revision(0) {
@@ -246,8 +247,8 @@ impl RecordLoader {
             let Some(entry) = self.catalog.nodes.get(&field::<NodeName>(item, "Node")?) else {
                 continue;
             };
-            let (segment, coordinate): (_, Coordinate) =
-                (field(item, "Segment")?, field(item, "Coord")?);
+            let segment = field(item, "Segment")?;
+            let coordinate: Coordinate = field(item, "Coord")?;
             let others = fields_read(&["Node", "Segment", "LictorIndex"]);
             let stored = map([("Coord", coordinate.pack()), ("", others)]);
             self.provenance.count_lost_fields(("coordinates of nodes", "Node"), item, &stored);

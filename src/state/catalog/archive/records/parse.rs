@@ -55,9 +55,11 @@ type RecordBatch = Vec<Result<(u64, u8, Value), String>>;
 
 /// Stops at the end of the file, after an error, or when the receiver has stopped.
 fn send_records(source: &mut dyn BufRead, sender: &SyncSender<RecordBatch>) {
-    let (mut number, mut has_more) = (0, true);
+    let mut number = 0;
+    let mut has_more = true;
     while has_more {
-        let (mut batch, mut counted) = (Vec::new(), (&mut *source).take(u64::MAX));
+        let mut batch = Vec::new();
+        let mut counted = (&mut *source).take(u64::MAX);
         while has_more && u64::MAX - counted.limit() < BATCH_BYTES {
             number += 1;
             let parsed = read_record(&mut counted, number).transpose();

@@ -213,7 +213,8 @@ fn malformed_records_are_rejected() {
 
 #[test]
 fn corrupt_records_never_panic() {
-    let (mut rng, intact) = (fastrand::Rng::with_seed(1), build_state_file(DANGLING_RECORDS));
+    let mut rng = fastrand::Rng::with_seed(1);
+    let intact = build_state_file(DANGLING_RECORDS);
     let is_read = |_: &u32| {
         let mut bytes = intact.clone();
         bytes[rng.usize(..intact.len())] = rng.u8(..);
@@ -256,7 +257,8 @@ fn queries_that_cannot_run_are_named() {
     let error = catalog.resolve_prepared_query("real").unwrap_err();
     assert!(warnings[1].ends_with(&error.to_string()));
 
-    let (mut bytes, datacenter) = (Vec::new(), Datacenter::new("dc1").unwrap());
+    let mut bytes = Vec::new();
+    let datacenter = Datacenter::new("dc1").unwrap();
     std::io::copy(&mut state_file_reader(&catalog, &datacenter), &mut bytes).unwrap();
     let (reloaded, _) = load(&mut bytes.as_slice(), RULE_PARSER).unwrap();
     assert_eq!(reloaded.describe_unusable_queries(), warnings);
@@ -272,7 +274,8 @@ fn queries_for_peers_are_saved_with_a_guard() {
         |name| catalog.resolve_prepared_query(name).unwrap().unwrap().filter.service.clone();
     assert_eq!(["a", "b", "c"].map(service), ["", "", "web"]);
     assert_eq!(catalog.backup_level(), Some(crate::catalog::CommandLevel::EXTENDED_FIELDS));
-    let (mut bytes, datacenter) = (Vec::new(), Datacenter::new("dc1").unwrap());
+    let mut bytes = Vec::new();
+    let datacenter = Datacenter::new("dc1").unwrap();
     std::io::copy(&mut state_file_reader(&catalog, &datacenter), &mut bytes).unwrap();
     assert_eq!(String::from_utf8_lossy(&bytes).matches("lictor-not-local").count(), 2);
     let (reloaded, _) = load(&mut bytes.as_slice(), RULE_PARSER).unwrap();

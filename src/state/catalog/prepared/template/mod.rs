@@ -102,7 +102,9 @@ impl CompiledTemplate {
 }
 
 fn to_template_error(cause: &InterpolationError, field_path: &str, text: &str) -> TemplateError {
-    let (text, field_path, reason) = (text.to_owned(), field_path.to_owned(), cause.to_string());
+    let text = text.to_owned();
+    let field_path = field_path.to_owned();
+    let reason = cause.to_string();
     match cause {
         InterpolationError::Syntax => TemplateError::Format { text, field_path, reason },
         InterpolationError::UnknownVariable(..)
