@@ -108,7 +108,6 @@ fn dns_limits() -> Vec<(&'static str, String)> {
         ("TCP message read timeout", format_time(max::DNS_TCP_MESSAGE_TIMEOUT)),
         ("TCP write timeout", format_time(max::DNS_TCP_WRITE_TIMEOUT)),
         ("concurrent queries per TCP connection", format_count(max::DNS_TCP_IN_FLIGHT_MAX)),
-        ("queued responses per TCP connection", format_bytes(max::DNS_TCP_QUEUED_BYTES_MAX)),
         ("buffers of all TCP connections", format_bytes(max::DNS_TCP_BUFFERED_BYTES_MAX)),
         ("services, nodes and tokens that a client agent caches", format_count(max::EXCERPTS_MAX)),
         ("memory for those entries", format_bytes(max::EXCERPT_CACHE_BYTES_MAX)),
@@ -177,10 +176,6 @@ fn http_limits() -> Vec<(&'static str, String)> {
             format_count(max::HTTP2_CLIENT_STREAMS_MAX as usize),
         ),
         ("concurrent HTTP/2 requests of all clients", format_count(max::HTTP2_TOTAL_STREAMS_MAX)),
-        (
-            "unread body of one HTTP/2 request",
-            format_bytes(max::HTTP2_STREAM_WINDOW_BYTES as usize),
-        ),
         ("HTTP/2 resets per connection and second", format_count(max::HTTP2_RESETS_MAX as usize)),
         ("rows that a small read visits", format_count(max::SMALL_READ_ROWS_MAX)),
         (
@@ -192,8 +187,6 @@ fn http_limits() -> Vec<(&'static str, String)> {
         ("idle timeout", format_time(max::HTTP_IDLE_TIMEOUT)),
         ("header read timeout", format_time(max::HTTP_HEAD_READ_TIMEOUT)),
         ("write timeout", format_time(max::HTTP_WRITE_TIMEOUT)),
-        ("linger timeout", format_time(max::HTTP_LINGER_TIMEOUT)),
-        ("input discarded while lingering", format_bytes(to_usize(max::HTTP_LINGER_BYTES_MAX))),
         (
             "[cached responses](http-api.md#cached-reads) at a client agent",
             format_count(max::RESPONSE_CACHE_ENTRIES_MAX),
@@ -240,7 +233,6 @@ fn agent_limits() -> Vec<(&'static str, String)> {
         ("minimum `deregister_critical_service_after`", milliseconds(max::DEREGISTER_AFTER_MIN_MS)),
         ("history entries", format_count(max::HISTORY_ENTRIES_MAX)),
         ("key or ID in an [audit record](audit.md)", format_bytes(max::AUDIT_TARGET_BYTES_MAX)),
-        ("queued audit records per category", format_count(max::AUDIT_QUEUED_MAX)),
         ("audit records per server and response", format_bytes(max::AUDIT_PAGE_BYTES_MAX)),
         ("events in a response about a service's history", format_count(max::TIMELINE_EVENTS_MAX)),
         ("changes of instance counts in such a response", format_count(max::TIMELINE_STEPS_MAX)),

@@ -67,10 +67,11 @@ settings! {
         "node_failure_timeout": Duration, "`3s`", Restart => node_failure_timeout: Duration, "NodeFailureTimeout";
         /// how long servers keep the nodes' health if they lose all client agents together; 0 disables this
         "mass_failure_grace": Duration, "`2m`", Restart => mass_failure_grace: Duration, "MassFailureGrace";
-        /// if this value multiplied by `suspicion_mult` exceeds 4 s, the result becomes the default
-        /// of `node_failure_timeout`
+        /// only affects the default of `node_failure_timeout`, which becomes this value times
+        /// `suspicion_mult` if that exceeds 4 s
         "gossip_lan.probe_interval": Duration, "`1s`", Restart;
-        /// in that calculation, `probe_interval` counts as at least twice this value
+        /// only affects the same default, for which `probe_interval` is raised to at least twice
+        /// this value
         "gossip_lan.probe_timeout": Duration, "`500ms`", Restart;
         /// see `gossip_lan.probe_interval`
         "gossip_lan.suspicion_mult": Integer, "4", Restart;
