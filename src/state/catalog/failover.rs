@@ -168,6 +168,15 @@ impl Catalog {
         }
     }
 
+    /// Prepares another cluster's backup for a restore. Its failovers then never count as newer than
+    /// those of this cluster, neither in that restore nor in one that undoes it.
+    pub fn forget_failover_times(&mut self) {
+        for (name, mut record) in self.failovers.clone() {
+            Arc::make_mut(&mut record).decided_at = None;
+            self.failovers.insert(name, record);
+        }
+    }
+
     /// Returns the cluster's maintenance records, and then each hold in the form of one.
     pub fn maintenance_and_holds(&self) -> impl Iterator<Item = Maintenance> {
         let holds = self.failovers.iter().flat_map(|(name, record)| {

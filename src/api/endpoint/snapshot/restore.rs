@@ -240,6 +240,9 @@ fn decode_snapshot(
         });
         catalog.clear_pki();
     }
+    if source.is_some() {
+        catalog.forget_failover_times();
+    }
     let deleted_tokens = prepare_tokens(api, &mut catalog, &description, options);
     let RestoreOptions { grace, revives_tokens, .. } = *options;
     let commands =

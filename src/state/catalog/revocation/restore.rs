@@ -54,6 +54,13 @@ impl Catalog {
                 self.retain_rights(live, token, new_id);
             }
         }
+        if !options.is_own_backup {
+            // Another cluster's initial management token must not survive the next restore, which
+            // may undo this one. Applying the restore adds the secrets of `live` again.
+            for secret in self.acl.secrets.keys() {
+                self.revocations.initial_secrets.remove(secret);
+            }
+        }
         deleted
     }
 

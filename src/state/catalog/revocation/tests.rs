@@ -120,6 +120,21 @@ fn initial_secret_survives_a_foreign_backup_but_not_its_deletion() {
 }
 
 #[test]
+fn undoing_a_restore_removes_the_initial_token_of_the_other_cluster() {
+    let [mut live, foreign] = [1, 2].map(|number| {
+        let mut catalog = recording_catalog(&[number]);
+        start_recording(&mut catalog, Some(secret(number)));
+        catalog
+    });
+    let before = live.clone();
+    restore(&mut live, &foreign, FOREIGN);
+    assert_eq!(tokens(&live), [1, 2]);
+    assert!(live.has_initial_secret(secret(1)));
+    restore(&mut live, &before, OWN);
+    assert_eq!(tokens(&live), [1]);
+}
+
+#[test]
 fn caller_keeps_its_rights_and_other_tokens_get_those_of_the_backup() {
     let set_policy = |catalog: &mut Catalog, access: &str| {
         let rules = json!([{ "subject": { "whole": "acl" }, "access": access }]);

@@ -1,5 +1,7 @@
 use crate::catalog::Catalog;
+use crate::catalog::apply::failover::merge_after_restore;
 use crate::catalog::apply::maintenance::tests::check as check_from_scratch;
+use crate::catalog::fixture::restore::next_revision;
 
 /// Runs steps in a migrated cluster, in which `a1` serves and `b2` is its standby.
 #[track_caller]
@@ -162,6 +164,20 @@ fn restore_keeps_newer_decisions() {
     check("up c3; down b2; save; up b2; down a1 => a1; restore => a1 c3; up b2 => a1");
     check_from_scratch("save; up a1; migrate; up b2; down a1 => a1; restore; up a1 => a1");
     check_from_scratch("up a1; up b2; save; down a1 => a1; restore => a1");
+}
+
+#[test]
+fn later_release_in_another_cluster_does_not_end_a_hold() {
+    let live = check("down a1 => a1");
+    let has_hold_after_restore = |mut backup: Catalog| {
+        let revision = next_revision(&backup);
+        merge_after_restore(&mut backup, revision, &live);
+        !backup.failovers.get("db").unwrap().replaced.is_empty()
+    };
+    let mut backup = check("down a1 => a1; up a1 => a1; end a1/db");
+    assert!(!has_hold_after_restore(backup.clone()));
+    backup.forget_failover_times();
+    assert!(has_hold_after_restore(backup));
 }
 
 #[test]
