@@ -694,6 +694,8 @@ class Recovery(ClusterTest):
         self.erase(self.first, *self.clients)
 
         self.init()
+        # Without this key from `init`, the new cluster is empty, so the restore needs no `-force`.
+        self.admin(f"kv delete {self.first.name}")
         self.admin("snapshot restore backup.snap")
         self.token = snapshot_token
         for host in self.clients:
