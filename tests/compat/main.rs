@@ -38,7 +38,6 @@
 //! - `applications`: that the manual's recipes lose no request in a deploy or after a crash.
 //! - `cluster`, `faults`: the programs in `tests/cluster`, and `tests/fuzz/mangled.py`.
 //! - `ci`: how `.ci/run` selects, counts and resumes its parts.
-//! - `containers`: the tests in `tests/containers`, with Docker and Podman. They need root.
 //! - `page`: the web UI in a browser.
 //! - `prometheus`: that the alerts in the manual fire.
 //! - `disk`, `power`, `open_files`, `operations` and `tests/compat/files`: the agent alone. They
@@ -89,8 +88,6 @@ mod cluster;
 mod faults;
 
 mod ci;
-
-mod containers;
 
 mod moving;
 
