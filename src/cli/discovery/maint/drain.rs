@@ -127,7 +127,7 @@ fn format_names<'a>(services: impl Iterator<Item = &'a String>) -> String {
 ///
 /// # Errors
 /// Returns an error if the catalog does not show the maintenance in that report, either because it
-/// has not arrived or because somebody has ended it.
+/// has not arrived or because another client has ended it.
 fn poll_report(
     client: &AgentClient,
     flags: &Flags,
