@@ -2,7 +2,8 @@
 //!
 //! Each directory in `tests/formats` is named after a format version. It contains a data directory
 //! whose last log entries are not yet in the persisted state, snapshots, and the responses of the
-//! version that wrote them.
+//! version that wrote them. In those named `1-log-…`, the whole log is still to be applied, and
+//! `writes.txt` names the old rules that it exercises.
 
 use std::path::{Path, PathBuf};
 
