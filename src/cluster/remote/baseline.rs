@@ -19,8 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::remote::message::{SubscribeRequest, decode_message, deflate, encode_message, inflate};
 
-/// Replaces `known` and `wait` in a request. A server before 0.16.0 thus sees an empty request, and
-/// responds at once instead of watching only some of the keys.
+/// Replaces `known` and `wait` in a request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct KeyDelta {
     baseline: BaselineSource,
@@ -43,8 +42,6 @@ pub(super) struct Baseline {
     compressed: Bytes,
     /// The baseline is renewed once its differences have cost more than an upload.
     sent_changes: usize,
-    /// Whether the latest response came from a server before 0.16.0.
-    pub(super) is_unsupported: bool,
 }
 
 /// The baselines that a server has recently used, by their hash.
@@ -62,8 +59,8 @@ impl Baseline {
     /// Returns the shorter forms of `request` in the order in which to try them. Its keys must be
     /// sorted.
     pub(super) fn shorten(&mut self, request: &SubscribeRequest) -> Vec<SubscribeRequest> {
-        let &SubscribeRequest { ref known, at_least, wait, ref prefetch, level, .. } = request;
-        if self.is_unsupported || known.len() < KEYS_MIN {
+        let &SubscribeRequest { ref known, at_least, wait, ref prefetch, .. } = request;
+        if known.len() < KEYS_MIN {
             return Vec::new();
         }
         let mut changes = self.list_changes(known);
@@ -82,7 +79,6 @@ impl Baseline {
             delta: Some(KeyDelta { baseline, changes: changes.clone(), wait }),
             prefetch: prefetch.clone(),
             at_least,
-            level,
             is_compact: request.is_compact,
             digest: request.digest,
             ..SubscribeRequest::default()

@@ -13,16 +13,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::limits::{
-    ALIASED_NODES_MAX, CATCH_UP_TIMEOUT, EXCERPT_CACHE_BYTES_MAX, EXCERPTS_MAX,
-    EXCERPTS_PENDING_MAX, FIRST_EXCERPT_TIMEOUT, PREFETCH_FALLBACK_AFTER,
+    ALIASED_NODES_MAX, CATCH_UP_TIMEOUT, EXCERPT_CACHE_BYTES_MAX, EXCERPTS_PENDING_MAX,
+    FIRST_EXCERPT_TIMEOUT, PREFETCH_FALLBACK_AFTER,
 };
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use lictor_state::acl::stored::SecretHash;
+use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::apply::OutageBaseline;
-use lictor_state::catalog::{CommandLevel, ExcerptKey};
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::{ViewReader, view_channel};
 use tokio::sync::{Notify, OnceCell, SetOnce};
@@ -35,6 +35,7 @@ use crate::remote::file::CacheFile;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, encode_message};
 use crate::remote::outage::OutageTracker;
 use crate::remote::prefetch::{PrefetchScope, PrefetchState, Prefetcher};
+use crate::remote::response::CallKind;
 use crate::remote::state::{self, CatalogCacheState, RestoredCache};
 
 /// A client agent's cache of the catalog. Clones share the same state.
@@ -150,7 +151,6 @@ impl CatalogCache {
         let mut state = CatalogCacheState {
             excerpts,
             pinned: pinned.iter().cloned().collect(),
-            keys_max: EXCERPTS_MAX,
             bytes_max: EXCERPT_CACHE_BYTES_MAX,
             forwarded: BTreeMap::new(),
             publisher,
@@ -160,7 +160,6 @@ impl CatalogCache {
             rejected_digest: None,
             mismatch_count: 0,
             outage: OutageTracker::default(),
-            command_level: CommandLevel::CURRENT,
             prefetcher,
             cluster,
             switch: ClusterSwitch::None,
@@ -415,7 +414,7 @@ impl CatalogCache {
                 let changed = &answer.changed;
                 let is_included =
                     changed.is_empty() || changed.iter().any(|(changed_key, _)| changed_key == key);
-                let outcome = self.apply_subscription_response(&request, answer);
+                let outcome = self.apply_response(CallKind::Fetch, &request, answer);
                 let is_new = request.known.last().is_some_and(|(_, known)| *known == Revision(0));
                 if is_new && outcome == Some(SubscribeOutcome::Cached) {
                     // The blocking subscription call does not include this key yet, so restart it.

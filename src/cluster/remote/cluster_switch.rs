@@ -26,7 +26,7 @@ pub(super) enum ClusterSwitch {
     Registering,
 }
 
-/// The signs, since the last usable response, that even the leader is behind the cache.
+/// Counts the responses, since the last usable one, in which the leader was behind the cache.
 #[derive(Default)]
 pub(super) struct RollbackEvidence(u32);
 
@@ -59,17 +59,12 @@ impl CatalogCache {
 
     /// Treats the cluster as a new one once its leader has proved to be `behind` the cache. That happens
     /// if the servers' data directories are replaced with older copies, or if the cluster's ID is unknown.
-    pub(super) async fn switch_if_rolled_back(
+    pub(super) fn switch_if_rolled_back(
         &self,
         RollbackEvidence(evidence): &mut RollbackEvidence,
         behind: &SubscribeResponse,
     ) {
-        *evidence = match behind.is_leader {
-            Some(true) => *evidence + ROLLBACK_EVIDENCE_MIN / 2,
-            Some(false) => *evidence,
-            None if self.is_next_server_behind_with_a_leader().await => *evidence + 1,
-            None => evidence.saturating_sub(1),
-        };
+        *evidence += u32::from(behind.is_leader);
         if ROLLBACK_EVIDENCE_MIN <= *evidence {
             *evidence = 0;
             tracing::warn!(
@@ -77,13 +72,6 @@ impl CatalogCache {
             );
             self.start_switch(&mut lock(&self.shared.state));
         }
-    }
-
-    /// A server up to 0.17.0 reports its revision and its age only to a request without revisions.
-    async fn is_next_server_behind_with_a_leader(&self) -> bool {
-        let response = self.fetch_changes(&SubscribeRequest::default()).await;
-        let revision_min = self.required_revision();
-        response.is_ok_and(|it| !it.is_behind && it.age.is_none() && it.revision < revision_min)
     }
 
     fn start_switch(&self, state: &mut CatalogCacheState) {
@@ -155,10 +143,9 @@ impl CatalogCache {
 /// leader, so that all agents can register their services again.
 const REGISTRATION_GRACE: Duration = Duration::from_secs(8);
 
-/// Older servers do not identify the leader, but the agent calls all in turn, so this many responses
-/// include a current server's. The leader must respond twice, which gives gossip the time to reveal that
-/// another cluster has taken over its address.
-const ROLLBACK_EVIDENCE_MIN: u32 = 6;
+/// The leader must respond twice, which gives gossip the time to reveal that another cluster has taken
+/// over its address.
+const ROLLBACK_EVIDENCE_MIN: u32 = 2;
 
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
 

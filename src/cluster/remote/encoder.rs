@@ -21,40 +21,20 @@ pub(super) struct ExcerptEncoder {
     packs: PackCache,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum ExcerptFormat {
-    Compact,
-    /// Agents up to 0.17.0 accept neither compression nor an `InstanceDelta`.
-    Plain,
-    /// Another datacenter sees only the permissions of global tokens.
-    GlobalTokens,
-}
-
 #[derive(Default)]
 struct SharedExcerpts {
     /// The revisions are those of the service and of the subscriber. The oldest excerpt comes first.
-    excerpts: BTreeMap<([Revision; 2], ExcerptKey, ExcerptFormat), Bytes>,
+    excerpts: BTreeMap<([Revision; 2], ExcerptKey), Bytes>,
     bytes: usize,
 }
 
 impl ExcerptEncoder {
     /// Returns the data of `key` for an agent that has the revision `known`.
-    pub(super) fn encode(
-        &self,
-        view: &View,
-        key: &ExcerptKey,
-        known: Revision,
-        format: ExcerptFormat,
-    ) -> Bytes {
-        if format == ExcerptFormat::GlobalTokens {
-            return encode_message(&build_global_token_excerpt(view, key));
-        }
+    pub(super) fn encode(&self, view: &View, key: &ExcerptKey, known: Revision) -> Bytes {
         let revision = view.revision_for_cache_key(key);
         let add_digest = |it| Excerpt { digest: view.digest_for_cache_key(key), ..it };
         let service = find_service(view, key);
-        if format == ExcerptFormat::Compact
-            && let Some(service) = service.filter(|it| view.is_service_current(it, known))
-        {
+        if let Some(service) = service.filter(|it| view.is_service_current(it, known)) {
             let delta = view.delta_since(service, known, 0);
             return encode_message(&add_digest(Excerpt { revision, delta, ..Excerpt::default() }));
         }
@@ -62,11 +42,11 @@ impl ExcerptEncoder {
             let excerpt = add_digest(view.collect_for_client_cache(key, known));
             return encode_or_refuse(Some(excerpt), revision);
         };
-        let id = ([revision, known], key.clone(), format);
+        let id = ([revision, known], key.clone());
         if let Some(encoded) = lock(&self.shared).excerpts.get(&id) {
             return encoded.clone();
         }
-        let excerpt = self.build(view, service, known, format).map(add_digest);
+        let excerpt = self.build(view, service, known).map(add_digest);
         let encoded = encode_or_refuse(excerpt, revision);
         let SharedExcerpts { excerpts, bytes } = &mut *lock(&self.shared);
         while (SHARED_BYTES_MAX < *bytes || SHARED_EXCERPTS_MAX <= excerpts.len())
@@ -79,19 +59,9 @@ impl ExcerptEncoder {
         encoded
     }
 
-    /// Returns `None` if the service is too large for the format.
-    fn build(
-        &self,
-        view: &View,
-        service: &ServiceEntry,
-        known: Revision,
-        format: ExcerptFormat,
-    ) -> Option<Excerpt> {
+    /// Returns `None` if the service is too large.
+    fn build(&self, view: &View, service: &ServiceEntry, known: Revision) -> Option<Excerpt> {
         let key = &ExcerptKey::Service(service.name.clone());
-        if format == ExcerptFormat::Plain {
-            let fits = service.instances.len() <= PLAIN_INSTANCES_MAX;
-            return fits.then(|| view.collect_for_client_cache(key, known));
-        }
         let revision = view.revision_for_cache_key(key);
         if service.instances.len() < PACKED_INSTANCES_MIN {
             return Some(match view.delta_since(service, known, usize::MAX) {
@@ -117,15 +87,16 @@ fn find_service<'v>(view: &'v View, key: &ExcerptKey) -> Option<&'v Arc<ServiceE
     view.service(name.folded())
 }
 
-fn build_global_token_excerpt(view: &View, key: &ExcerptKey) -> Excerpt {
+/// Another datacenter sees only the permissions of global tokens.
+pub(super) fn encode_global_token(view: &View, key: &ExcerptKey) -> Bytes {
     let revision = view.revision_for_cache_key(key);
     let ExcerptKey::Token(secret) = key else {
-        return Excerpt { revision, ..Excerpt::default() };
+        return encode_message(&Excerpt { revision, ..Excerpt::default() });
     };
     let token =
         view.acl_token_by_secret(*secret).filter(|token| !token.is_local && !token.is_anonymous());
     let grants = token.map(|token| Arc::new(view.grants_for_token(&token)));
-    Excerpt { revision, grants, ..Excerpt::default() }
+    encode_message(&Excerpt { revision, grants, ..Excerpt::default() })
 }
 
 const SHARED_EXCERPTS_MAX: usize = 256;
@@ -134,6 +105,3 @@ const SHARED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A smaller service is sent faster than it is compressed.
 const PACKED_INSTANCES_MIN: usize = 256;
-
-/// Each plain excerpt lists all nodes of its service, so the limit is lower.
-const PLAIN_INSTANCES_MAX: usize = 4_096;

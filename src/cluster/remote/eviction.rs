@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use lictor_base::model::limits::EXCERPT_IDLE_MAX;
+use lictor_base::model::limits::{EXCERPT_IDLE_MAX, EXCERPTS_MAX};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
@@ -46,11 +46,7 @@ impl CatalogCacheState {
     }
 
     /// Evicts the least recently used entries other than `new`, if the cache exceeds a limit.
-    pub(super) fn evict_excess_entries(
-        &mut self,
-        new: Option<&ExcerptKey>,
-        shared: &CatalogCacheInner,
-    ) {
+    pub(super) fn evict_excess_entries(&mut self, new: &ExcerptKey, shared: &CatalogCacheInner) {
         if self.is_within_percent_of_limits(100) {
             return;
         }
@@ -68,7 +64,7 @@ impl CatalogCacheState {
             if self.is_within_percent_of_limits(PERCENT_AFTER_EVICTION) {
                 break;
             }
-            if Some(&key) != new {
+            if key != *new {
                 self.evict(&key, shared);
             }
         }
@@ -102,14 +98,6 @@ impl CatalogCacheState {
         self.publish_view_without_waking();
     }
 
-    /// Shrinks the cache after a server has refused its number of keys. Returns whether that helps.
-    pub(super) fn shrink_for_older_server(&mut self, shared: &CatalogCacheInner) -> bool {
-        let before = self.excerpts.len();
-        self.keys_max = OLDER_SERVER_KEYS_MAX;
-        self.evict_excess_entries(None, shared);
-        self.excerpts.len() < before
-    }
-
     /// Returns the memory that is free, or that holds entries which have not been used recently.
     fn available_bytes(&self, now: Now, shared: &CatalogCacheInner) -> usize {
         let keys = self.list_evictable_keys(now, shared);
@@ -119,7 +107,7 @@ impl CatalogCacheState {
     }
 
     fn is_within_percent_of_limits(&self, percent: usize) -> bool {
-        self.excerpts.len() * 100 <= self.keys_max * percent
+        self.excerpts.len() * 100 <= EXCERPTS_MAX * percent
             && self.excerpts.estimated_bytes() <= self.bytes_max / 100 * percent
     }
 
@@ -147,6 +135,3 @@ const UNUSED_AFTER: Duration = Duration::from_secs(600);
 
 /// The minimum time between two downloads of a forwarded service.
 const DOWNLOAD_INTERVAL: Duration = Duration::from_secs(600);
-
-/// Servers before 0.16.0 accept 2,048 keys, including the pinned ones that are not cached yet.
-const OLDER_SERVER_KEYS_MAX: usize = 1_500;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::bufread::{DeflateDecoder, DeflateEncoder};
 use lictor_base::model::number::Revision;
+use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::digest::Digest;
-use lictor_state::catalog::{CommandLevel, ExcerptKey};
 use lictor_state::cluster::RpcError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -32,19 +32,15 @@ pub(super) struct SubscribeRequest {
     #[serde(rename = "patience")]
     pub(super) wait: Duration,
     /// If set, also requests the changes to all services that the agent prefetches, so that it can
-    /// answer queries for them while no server is reachable. Older servers ignore this field.
+    /// answer queries for them while no server is reachable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchRequest>,
-    /// The cluster's command level as the agent knows it. If set, the server also responds when its
-    /// own value differs.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) level: Option<CommandLevel>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) delta: Option<KeyDelta>,
-    /// Whether the agent accepts compressed data and an `InstanceDelta`, as it does from 0.18.0 on.
+    /// A server of version 0.19.0 sends services in an older format unless this is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_compact: bool,
-    /// The sum of the digests of the cached services and nodes. Servers up to 0.18.0 ignore it.
+    /// The sum of the digests of the cached services and nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) digest: Option<Digest>,
 }
@@ -60,10 +56,10 @@ pub(super) struct SubscribeResponse {
     /// case.
     #[serde(default)]
     pub(super) is_behind: bool,
-    /// Whether a server that is behind is the leader. Servers up to 0.17.0 omit this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) is_leader: Option<bool>,
-    /// The revision of the server's catalog, or zero if the server does not report it.
+    /// Whether a server that is behind is the leader.
+    #[serde(default)]
+    pub(super) is_leader: bool,
+    /// The revision of the server's catalog.
     #[serde(default)]
     pub(super) revision: Revision,
     /// The time since the server's last contact with the leader. Only set if the catalog may be
@@ -71,24 +67,20 @@ pub(super) struct SubscribeResponse {
     #[serde(default)]
     pub(super) age: Option<Duration>,
     /// The next batch of changes to the services that the agent prefetches for server outages.
-    /// Present whenever the request had `prefetch` set, even if nothing changed, so its absence
-    /// identifies an older server.
+    /// Present whenever the request had `prefetch` set, even if nothing changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) prefetch: Option<PrefetchPage>,
     /// How long the agent must wait before it requests another page.
     #[serde(default, skip_serializing_if = "Duration::is_zero")]
     pub(super) prefetch_pause: Duration,
-    /// The highest command level that all servers support. Older servers omit this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) level: Option<CommandLevel>,
     /// Whether the server allows an immediate next call. Otherwise the agent pauses,
     /// which batches frequent changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) allows_burst: bool,
     /// Whether the server has expanded a `delta` in the request. If not, the response says nothing about
-    /// those keys. Servers before 0.16.0 omit this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) has_baseline: Option<bool>,
+    /// those keys.
+    #[serde(default)]
+    pub(super) has_baseline: bool,
     /// Whether the request has the server's revision for every key, but another digest.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_other_digest: bool,
@@ -169,15 +161,14 @@ mod tests {
             SubscribeResponse {
                 changed,
                 is_behind: false,
-                is_leader: None,
+                is_leader: false,
                 allows_burst: false,
-                has_baseline: None,
+                has_baseline: false,
                 has_other_digest: false,
                 revision: Revision(10),
                 age: Some(wait),
                 prefetch: None,
                 prefetch_pause: Duration::ZERO,
-                level: None,
             },
             expect![[
                 r#"\x84\xa7changed\x91\x92\x81\xa7service\xa3web\xc4.\x84\xa8revision\t\xa5nodes\x90\xa9unchanged\x91\xa2n1\xacis_too_large\xc2\xa9is_behind\xc2\xa8revision\n\xa3age\x82\xa4secs\x02\xa5nanos\x00"#

@@ -31,9 +31,9 @@ impl CatalogCache {
 }
 
 impl CatalogCacheState {
-    /// Returns whether `response` is older than some cached data. Early versions send no revision.
+    /// Returns whether `response` is older than some cached data.
     pub(super) fn is_ahead_of(&self, response: &SubscribeResponse) -> bool {
-        response.revision != Revision(0) && response.revision < self.revision_min
+        response.revision < self.revision_min
     }
 
     /// Returns the revision that a server needs to replace the prefetched copy of a service.

@@ -10,9 +10,8 @@ use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::report::audit::{Credential, Requester};
 use lictor_base::model::report::history::Author;
 use lictor_base::model::session::SessionId;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::command::{FailoverAction, FailoverUpdate};
-use lictor_state::catalog::{Command, CommandLevel, ExcerptKey, Reply};
+use lictor_state::catalog::{Command, ExcerptKey, Reply};
 use lictor_state::cluster::{
     AttemptOutcome, ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture,
     Proposer, RaftPeer, ReadConsistency, RpcError, RpcMethod, retry_write_while_safe,
@@ -248,10 +247,6 @@ impl Proposer for RemoteProposer {
         let last_contact = self.cache.time_since_last_confirmation();
         let has_leader = self.cache.is_confirmed();
         LeaderContact { has_leader, last_contact, has_lease: has_leader }
-    }
-
-    fn command_level(&self) -> CommandLevel {
-        lock(&self.cache.shared.state).command_level
     }
 
     fn subscribe_to_nodes(&self, nodes: &BTreeSet<NodeName>) {

@@ -1,9 +1,7 @@
 //! Transfers the primary datacenter's ACL policies and roles to the leader of a secondary
 //! datacenter.
 //!
-//! The transfer reuses the RPC method `SubscribeCrossDc` with a different body. A server that
-//! predates ACL replication decodes that body as an empty subscription, and responds immediately
-//! without any policies or roles.
+//! The transfer reuses the RPC method `SubscribeCrossDc` with a different body.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +43,7 @@ pub struct ReplicationRequest {
 /// Wraps the body of both the request and the response.
 #[derive(Serialize, Deserialize)]
 struct ReplicationEnvelope<T> {
-    replication: Option<T>,
+    replication: T,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -71,20 +69,19 @@ impl ReplicationClient {
         Self { transport, route, version: None, acls: PrimaryAcls::default() }
     }
 
-    /// Returns the current policies and roles, after waiting up to `wait` for a change. Returns
-    /// `None` if the server is too old to send them.
+    /// Returns the current policies and roles, after waiting up to `wait` for a change.
     ///
     /// # Errors
     /// Returns an error if the primary datacenter is unreachable or has no leader.
-    pub async fn fetch_acls(&mut self, wait: Duration) -> Result<Option<&PrimaryAcls>, RpcError> {
+    pub async fn fetch_acls(&mut self, wait: Duration) -> Result<&PrimaryAcls, RpcError> {
         let mut rows = Vec::new();
         let mut loading = None;
         loop {
             let request = ReplicationRequest { known: self.version, offset: rows.len(), wait };
-            let Some(page) = self.fetch_acl_page(request).await? else { return Ok(None) };
+            let page = self.fetch_acl_page(request).await?;
             if self.version == Some(page.version) {
                 self.acls.revision = page.revision;
-                return Ok(Some(&self.acls));
+                return Ok(&self.acls);
             }
             let is_stuck = page.rows.is_empty() && page.version.count != 0;
             if *loading.get_or_insert(page.version) != page.version || is_stuck {
@@ -94,7 +91,7 @@ impl ReplicationClient {
             if page.version.count <= rows.len() {
                 self.version = Some(page.version);
                 self.acls = PrimaryAcls { revision: page.revision, rows };
-                return Ok(Some(&self.acls));
+                return Ok(&self.acls);
             }
         }
     }
@@ -102,10 +99,10 @@ impl ReplicationClient {
     async fn fetch_acl_page(
         &self,
         request: ReplicationRequest,
-    ) -> Result<Option<ReplicationPage>, RpcError> {
+    ) -> Result<ReplicationPage, RpcError> {
         let unknown = || RpcError::Refused("none of its servers is known to be alive".to_owned());
         let server = self.route.current().ok_or_else(unknown)?;
-        let body = encode_message(&ReplicationEnvelope { replication: Some(request) });
+        let body = encode_message(&ReplicationEnvelope { replication: request });
         let timeout = request.wait + RESPONSE_TIMEOUT;
         let response = self.route.call_and_track_reachability(
             &*self.transport,
@@ -123,7 +120,7 @@ impl ReplicationRequest {
     /// subscription instead.
     #[must_use]
     pub fn from_body(body: &[u8]) -> Option<Self> {
-        decode_message::<ReplicationEnvelope<Self>>(body).ok()?.replication
+        Some(decode_message::<ReplicationEnvelope<Self>>(body).ok()?.replication)
     }
 
     /// Builds the response from this server's catalog. The caller must ensure that the catalog is
@@ -136,7 +133,7 @@ impl ReplicationRequest {
             if self.known != Some(page.version)
                 || timeout_at(deadline, waiter.changed()).await.is_err()
             {
-                return encode_message(&ReplicationEnvelope { replication: Some(page) });
+                return encode_message(&ReplicationEnvelope { replication: page });
             }
         }
     }
@@ -185,26 +182,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::remote::{PublisherStatus, SubscriberKind, handle_subscription};
 
     struct FakePrimary {
         reader: ViewReader,
-        is_old: bool,
     }
 
     impl RpcTransport for FakePrimary {
         fn call(&self, _: std::net::SocketAddr, call: RpcCall) -> RpcFuture<'_> {
             Box::pin(async move {
-                if self.is_old {
-                    return handle_subscription(
-                        &self.reader,
-                        &crate::remote::SharedSubscriberState::default(),
-                        SubscriberKind::RemoteDc,
-                        &call.body,
-                        PublisherStatus::default,
-                    )
-                    .await;
-                }
                 let response =
                     ReplicationRequest::from_body(&call.body).unwrap().respond(&self.reader).await;
                 assert!(response.len() < 2 * PAGE_BYTES);
@@ -214,7 +199,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn large_set_arrives_in_pages_and_old_server_sends_none() {
+    async fn large_set_arrives_in_pages() {
         let mut catalog = Catalog::default();
         for number in 2..8 {
             let policy = json!({
@@ -227,15 +212,12 @@ mod tests {
         }
         let (publisher, reader) = view_channel();
         publisher.publish_and_wake_all(View::new(catalog));
-        for (is_old, expected) in [(false, Some(6)), (true, None)] {
-            let route = ServerRoute::new(0);
-            route.set_servers(&[([192, 0, 2, 1], 8300).into()]);
-            let primary = FakePrimary { reader: reader.clone(), is_old };
-            let mut client = ReplicationClient::new(Arc::new(primary), route);
-            for _ in 0..2 {
-                let acls = client.fetch_acls(Duration::from_secs(1)).await.unwrap();
-                assert_eq!(acls.map(|acls| acls.rows.len()), expected);
-            }
+        let route = ServerRoute::new(0);
+        route.set_servers(&[([192, 0, 2, 1], 8300).into()]);
+        let mut client = ReplicationClient::new(Arc::new(FakePrimary { reader }), route);
+        for _ in 0..2 {
+            let acls = client.fetch_acls(Duration::from_secs(1)).await.unwrap();
+            assert_eq!(acls.rows.len(), 6);
         }
     }
 }

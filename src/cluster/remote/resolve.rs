@@ -44,7 +44,7 @@ pub struct ResolveRequest {
     /// lets the server distinguish such a retry from a separate, identical UPDATE message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nonce: Option<u64>,
-    /// Asks the server to [`prepend_revision`] to its reply. Servers up to 0.17.0 ignore this field.
+    /// Asks the server to [`prepend_revision`] to its reply.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub wants_revision: bool,
 }

@@ -1,9 +1,8 @@
 //! Applies a server's response to a client agent's catalog cache, without making DNS wait.
 
-use lictor_base::model::limits::EXCERPTS_MAX;
 use lictor_base::model::number::Revision;
 use lictor_base::util::lock::lock;
-use lictor_state::catalog::{CommandLevel, Excerpt, ExcerptKey};
+use lictor_state::catalog::{Excerpt, ExcerptKey};
 
 use crate::remote::cache::{CatalogCache, SubscribeOutcome};
 use crate::remote::cluster_switch::ClusterSwitch;
@@ -12,21 +11,31 @@ use crate::remote::outdated::ExcerptAge;
 use crate::remote::pack::decode_excerpt;
 use crate::remote::state::CatalogCacheState;
 
+/// The reason for a call to the servers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CallKind {
+    /// The call covers all cached entries.
+    Subscription,
+    /// The call fetches single entries for a caller that waits.
+    Fetch,
+}
+
 impl CatalogCache {
     /// Applies the changed services, nodes and tokens of a response in order, and returns the
     /// outcome for the last one.
     ///
     /// Returns `None` if the request must be retried, for example because another response was
     /// applied in the meantime.
-    pub(super) fn apply_subscription_response(
+    pub(super) fn apply_response(
         &self,
+        kind: CallKind,
         request: &SubscribeRequest,
         mut answer: SubscribeResponse,
     ) -> Option<SubscribeOutcome> {
         let changed = std::mem::take(&mut answer.changed).into_iter();
         let changed = changed.map(|(key, bytes)| Some((key, decode_excerpt(&bytes)?)));
         let changed = changed.collect::<Option<_>>()?;
-        self.update(|state| self.apply_decoded(state, request, answer, changed))
+        self.update(|state| self.apply_decoded(state, kind, request, answer, changed))
     }
 
     /// Runs a change that takes long for a large service. Until it ends, DNS gets the age and the
@@ -41,13 +50,14 @@ impl CatalogCache {
     fn apply_decoded(
         &self,
         state: &mut CatalogCacheState,
+        kind: CallKind,
         request: &SubscribeRequest,
         mut answer: SubscribeResponse,
         changed: Vec<(ExcerptKey, Excerpt)>,
     ) -> Option<SubscribeOutcome> {
         let now = self.now();
         // A first fetch accepts an outdated server, whose age is not that of the other entries.
-        let is_subscription = request.level.is_some();
+        let is_subscription = kind == CallKind::Subscription;
         let confirms_all = answer.age.is_none() && !state.is_ahead_of(&answer);
         if state.switch == ClusterSwitch::None && (is_subscription || confirms_all) {
             state.contact.record_response(answer.age);
@@ -55,11 +65,6 @@ impl CatalogCache {
         }
         if !changed.is_empty() || answer.prefetch.is_some() {
             state.revision_min = state.revision_min.max(answer.revision);
-        }
-        state.command_level = answer.level.unwrap_or(CommandLevel::CURRENT);
-        // The servers that have this level also accept the full number of keys.
-        if Some(CommandLevel::TAKEOVER) <= answer.level {
-            state.keys_max = EXCERPTS_MAX;
         }
         state.apply_prefetch_page(request, &mut answer, &self.shared);
         if answer.has_other_digest {

@@ -31,8 +31,6 @@ pub(super) struct CatalogCacheState {
     pub(super) excerpts: ExcerptStore,
     /// Keys that are subscribed to even if they do not exist, and are never evicted.
     pub(super) pinned: BTreeSet<ExcerptKey>,
-    /// The number of entries that the servers accept in a subscription.
-    pub(super) keys_max: usize,
     pub(super) bytes_max: usize,
     /// The services that were too large when they were last fetched. With `None`, the next query
     /// fetches the service again.
@@ -48,8 +46,6 @@ pub(super) struct CatalogCacheState {
     pub(super) rejected_digest: Option<Digest>,
     pub(super) mismatch_count: u64,
     pub(super) outage: OutageTracker,
-    /// The level in the latest response of a server, or `CURRENT` if it had none.
-    pub(super) command_level: CommandLevel,
     pub(super) prefetcher: Prefetcher,
     pub(super) cluster: Option<ClusterIdentity>,
     /// The progress of a switch to a new cluster, during which the cache serves the old data.
@@ -147,7 +143,7 @@ impl CatalogCacheState {
             // cluster or before a snapshot restore, so it must run a full sync.
             self.publisher.publish_and_wake_topics(self.excerpts.view(), [&Topic::Restore]);
         }
-        self.evict_excess_entries(Some(key), shared);
+        self.evict_excess_entries(key, shared);
         Some(SubscribeOutcome::Cached)
     }
 
@@ -228,8 +224,9 @@ impl CatalogCacheState {
         response: &mut SubscribeResponse,
         shared: &CatalogCacheInner,
     ) {
-        let Some(prefetch) = &request.prefetch else { return };
-        let page = response.prefetch.take();
+        let Some((prefetch, page)) = request.prefetch.as_ref().zip(response.prefetch.take()) else {
+            return;
+        };
         let pause = response.prefetch_pause;
         let change = self.prefetcher.apply_prefetch_response(prefetch, page, pause);
         if matches!(change, PrefetchChange::Mismatch) {
@@ -349,9 +346,8 @@ pub(super) fn restore_cache(
         (confirmed, is_outage, servers) = (log.confirmed, log.is_outage, log.servers);
         revision_min = revision_min.max(log.revision_min);
         for page in log.pages {
-            // Ignore the result of the checksum comparison: it already succeeded when this response
-            // was first received from a server.
-            prefetched.apply_page_and_verify_checksum(page);
+            // The page was valid when it arrived.
+            let _ = prefetched.apply_page(page);
         }
         for ExcerptChange { key, known, excerpt, delta } in log.changes {
             match excerpt.or(delta) {

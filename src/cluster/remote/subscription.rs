@@ -11,13 +11,13 @@ use lictor_base::model::limits::{
 };
 use lictor_base::model::number::Revision;
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{CommandLevel, ExcerptKey, View};
+use lictor_state::catalog::{ExcerptKey, View};
 use lictor_state::cluster::RpcError;
 use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::remote::baseline::BaselineCache;
-use crate::remote::encoder::{ExcerptEncoder, ExcerptFormat};
+use crate::remote::encoder::{ExcerptEncoder, encode_global_token};
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, decode_message, encode_message};
 use crate::remote::pacing::ResponsePacer;
 use crate::remote::prefetch::PageBuilder;
@@ -38,8 +38,6 @@ pub struct PublisherStatus {
     pub age: Duration,
     /// Whether this server holds the leader's lease, so that no server has a higher revision.
     pub is_leader: bool,
-    /// The highest command level that all servers support, or `None` to publish none.
-    pub level: Option<CommandLevel>,
     /// Whether to respond even without a change, so that the agent calls again.
     pub wants_new_call: bool,
 }
@@ -67,15 +65,15 @@ pub async fn handle_subscription(
     status: impl Fn() -> PublisherStatus + Send + Sync,
 ) -> Result<Bytes, RpcError> {
     let request: SubscribeRequest = decode_message(body)?;
-    let has_baseline = Some(request.delta.is_some());
+    let has_baseline = request.delta.is_some();
     let Some(mut request) = shared.baselines.expand(request) else {
-        let miss = SubscribeResponse { has_baseline: Some(false), ..SubscribeResponse::default() };
-        return Ok(encode_message(&miss));
+        return Ok(encode_message(&SubscribeResponse::default()));
     };
     // An agent can briefly exceed its limit on cached services, nodes and tokens before it evicts
     // some, so accept requests with up to twice that many keys.
     if 2 * EXCERPTS_MAX < request.known.len() {
-        let message = format!("{TOO_MANY_KEYS} {EXCERPTS_MAX} services, nodes and tokens");
+        let message =
+            format!("an agent may subscribe to at most {EXCERPTS_MAX} services, nodes and tokens");
         return Err(RpcError::Refused(message));
     }
     request.prefetch.take_if(|_| subscriber == SubscriberKind::RemoteDc);
@@ -83,7 +81,7 @@ pub async fn handle_subscription(
     if !wait_for_revision(reader, newest.max(request.at_least)).await {
         return Ok(encode_message(&SubscribeResponse {
             is_behind: true,
-            is_leader: Some(status().is_leader),
+            is_leader: status().is_leader,
             has_baseline,
             ..SubscribeResponse::default()
         }));
@@ -94,20 +92,14 @@ pub async fn handle_subscription(
     if !has_other_digest {
         wait_until_response_is_due(reader, &shared.pacer, &request, &status).await;
     }
-    let format = match subscriber {
-        SubscriberKind::RemoteDc => ExcerptFormat::GlobalTokens,
-        SubscriberKind::LocalDc if request.is_compact => ExcerptFormat::Compact,
-        SubscriberKind::LocalDc => ExcerptFormat::Plain,
-    };
     let build = || {
-        let PublisherStatus { age, level, .. } = status();
+        let age = status().age;
         encode_message(&SubscribeResponse {
             age: Some(age).filter(|age| STALE_AGE_MIN <= *age),
-            level,
             allows_burst: shared.pacer.record_response(request.known.len()),
             has_baseline,
             has_other_digest,
-            ..collect_changes(&reader.load(), shared, &request, format)
+            ..collect_changes(&reader.load(), shared, &request, subscriber)
         })
     };
     Ok(if is_download(&request) {
@@ -129,21 +121,17 @@ async fn wait_until_response_is_due(
     let mut waiter = None;
     loop {
         let now = Instant::now();
-        let PublisherStatus { age, level, wants_new_call, .. } = status();
-        let has_new_level = request.level.zip(level).is_some_and(|(known, level)| known != level);
-        if STALE_AGE_MIN <= age || has_new_level || wants_new_call || deadline <= now {
+        let PublisherStatus { age, wants_new_call, .. } = status();
+        if STALE_AGE_MIN <= age || wants_new_call || deadline <= now {
             return;
         }
         // Wake up when the catalog would become stale without further contact with the leader. As
         // long as this call is pending, the agent assumes that its cache is current.
-        let mut wake_at = deadline.min(now + STALE_AGE_MIN.saturating_sub(age));
+        let wake_at = deadline.min(now + STALE_AGE_MIN.saturating_sub(age));
         if has_changes(&reader.load(), request) {
             drop(waiter);
             let _ = timeout_at(wake_at, pacer.wait_for_turn()).await;
             return;
-        }
-        if level.is_some_and(|level| level < CommandLevel::CURRENT) {
-            wake_at = wake_at.min(now + LEVEL_POLL_INTERVAL);
         }
         match &mut waiter {
             // The next iteration finds a change that has preceded the registration.
@@ -184,7 +172,7 @@ fn collect_changes(
     view: &View,
     shared: &SharedSubscriberState,
     request: &SubscribeRequest,
-    format: ExcerptFormat,
+    subscriber: SubscriberKind,
 ) -> SubscribeResponse {
     let mut response =
         SubscribeResponse { revision: view.revision(), ..SubscribeResponse::default() };
@@ -193,7 +181,10 @@ fn collect_changes(
         if view.revision_for_cache_key(key) == *known {
             continue;
         }
-        let excerpt = shared.excerpts.encode(view, key, *known, format);
+        let excerpt = match subscriber {
+            SubscriberKind::LocalDc => shared.excerpts.encode(view, key, *known),
+            SubscriberKind::RemoteDc => encode_global_token(view, key),
+        };
         if EXCERPTS_BYTES_MAX < bytes + excerpt.len() {
             break;
         }
@@ -202,15 +193,12 @@ fn collect_changes(
     }
     let Some(prefetch) = &request.prefetch else { return response };
     let page_bytes = if shared.pacer.is_overloaded() { 0 } else { PREFETCH_PAGE_BYTES };
-    let page = shared.pages.build(view, prefetch, request.is_compact, page_bytes);
+    let page = shared.pages.build(view, prefetch, page_bytes);
     if RPC_BODY_BYTES_MAX / 8 * 7 < bytes + page.size_bytes() {
         // Both do not fit into one message. The agent's next call follows immediately.
         response.changed.clear();
     }
-    // An older agent would ignore the pause, and use up the bandwidth of the others.
-    if request.is_compact {
-        response.prefetch_pause = shared.pacer.record_page(page.size_bytes());
-    }
+    response.prefetch_pause = shared.pacer.record_page(page.size_bytes());
     SubscribeResponse { prefetch: Some(page), ..response }
 }
 
@@ -241,10 +229,4 @@ fn list_topics(request: &SubscribeRequest) -> Vec<Topic> {
     keys.chain(request.prefetch.is_some().then_some(Topic::Discovery)).collect()
 }
 
-/// The start of a refusal by which client agents recognize an older server's lower limit.
-pub(super) const TOO_MANY_KEYS: &str = "an agent may subscribe to at most";
-
 const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-/// A change of the level wakes no waiter, and agents omit fields until they learn that it has risen.
-const LEVEL_POLL_INTERVAL: Duration = Duration::from_secs(1);

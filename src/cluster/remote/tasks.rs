@@ -16,7 +16,7 @@ use crate::remote::cache::CatalogCache;
 use crate::remote::cluster_switch::RollbackEvidence;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse};
 use crate::remote::mismatch::MISMATCH_METRIC;
-use crate::remote::subscription::TOO_MANY_KEYS;
+use crate::remote::response::CallKind;
 
 impl CatalogCache {
     /// Keeps the cache up to date and persisted until `stop` is cancelled.
@@ -27,8 +27,6 @@ impl CatalogCache {
             tokio::join!(self.run_subscription(), self.run_eviction(), self.run_cache_file_writer())
         };
         stop.run_until_cancelled(work).await;
-        // After a rollback, an older version could not apply the deltas in the log.
-        lock(&self.shared.state).unwritten.needs_rewrite = true;
         if let Err(reason) = self.write_cache_file().await {
             tracing::warn!(reason, "cannot save the catalog cache on shutdown");
         }
@@ -73,7 +71,7 @@ impl CatalogCache {
                 _ if self.is_switching_cluster() => {}
                 Ok(response) if response.is_behind => {
                     self.record_disconnect();
-                    self.switch_if_rolled_back(&mut rollback, &response).await;
+                    self.switch_if_rolled_back(&mut rollback, &response);
                 }
                 Ok(response) => {
                     // A server that has lost its leader responds immediately instead of
@@ -83,7 +81,7 @@ impl CatalogCache {
                     let has_changes = !response.changed.is_empty();
                     // A response has a size limit, so only an empty one proves that nothing is left.
                     let is_complete = !has_changes && !response.has_other_digest;
-                    self.apply_subscription_response(&request, response);
+                    self.apply_response(CallKind::Subscription, &request, response);
                     if is_current && is_complete {
                         let _ = self.shared.first_refresh.set(());
                     }
@@ -102,9 +100,6 @@ impl CatalogCache {
                         continue;
                     }
                 }
-                Err(RpcError::Refused(reason))
-                    if reason.starts_with(TOO_MANY_KEYS)
-                        && lock(&self.shared.state).shrink_for_older_server(&self.shared) => {}
                 Err(error) => {
                     tracing::debug!(error = %error, "a catalog subscription call failed");
                     self.record_disconnect();
@@ -117,7 +112,7 @@ impl CatalogCache {
         }
     }
 
-    /// Sends the shortest form of the request that the server understands.
+    /// Sends the shortest form of the request that the server can expand.
     async fn fetch_with_baseline(
         &self,
         request: &SubscribeRequest,
@@ -125,18 +120,11 @@ impl CatalogCache {
     ) -> Result<SubscribeResponse, RpcError> {
         for shorter in baseline.shorten(request) {
             let response = self.fetch_changes(&shorter).await?;
-            match response.has_baseline {
-                Some(true) => return Ok(response),
-                Some(false) => {}
-                None => {
-                    baseline.is_unsupported = true;
-                    break;
-                }
+            if response.has_baseline {
+                return Ok(response);
             }
         }
-        let response = self.fetch_changes(request).await?;
-        baseline.is_unsupported = response.has_baseline.is_none();
-        Ok(response)
+        self.fetch_changes(request).await
     }
 
     /// Builds a subscription request for all cached keys, and for the `pinned` keys that are
@@ -153,13 +141,11 @@ impl CatalogCache {
         let may_block = state.contact.is_connected() && !self.is_awaiting_first_refresh();
         let wait = if may_block { SUBSCRIPTION_WAIT_MAX } else { Duration::ZERO };
         let (prefetch, wait_max) = state.prefetcher.next_request();
-        let level = Some(state.command_level);
         SubscribeRequest {
             known,
             at_least: state.revision_min,
             wait: wait.min(wait_max),
             prefetch,
-            level,
             delta: None,
             is_compact: true,
             digest: state.digest_for_request(),

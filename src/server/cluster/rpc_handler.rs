@@ -84,7 +84,6 @@ impl ServerRpcHandler {
                 remote::PublisherStatus {
                     age: contact.last_contact,
                     is_leader: contact.has_lease,
-                    level: Some(self.raft.command_level()),
                     wants_new_call,
                 }
             };

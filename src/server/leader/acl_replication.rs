@@ -85,8 +85,7 @@ impl AclReplicator {
         let primary = client.fetch_acls(wait).await.map_err(|error| error.to_string())?;
         term.raft.read_barrier(ReadConsistency::Lease).await.map_err(|error| error.to_string())?;
         let planned = term.reader.load_full();
-        let mut commands =
-            primary.map(|it| leader::plan_acl_replication(&planned, it)).unwrap_or_default();
+        let mut commands = leader::plan_acl_replication(&planned, primary);
         commands
             .extend(leader::plan_global_token_cleanup(&planned, self.initial_management.as_ref()));
         let has_changed = !commands.is_empty();
@@ -113,7 +112,7 @@ impl AclReplicator {
                 );
             }
         }
-        primary.map(|_| has_changed).ok_or_else(|| "its servers have to be upgraded".to_owned())
+        Ok(has_changed)
     }
 }
 

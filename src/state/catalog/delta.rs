@@ -18,8 +18,6 @@ pub struct InstanceDelta {
     /// The nodes of the new and changed instances, without their other instances.
     pub changed: Vec<NodeExcerpt>,
     pub removed: Vec<(NodeName, ServiceId)>,
-    /// The size of the new version, which version 0.18.0 compares in place of a digest.
-    pub instance_count: usize,
 }
 
 /// The recent changes of a large service. They exist only in memory, so replicas may remember
@@ -44,9 +42,8 @@ impl Catalog {
         known: Revision,
         count_max: usize,
     ) -> Option<InstanceDelta> {
-        let instance_count = service.instances.len();
         if self.is_service_current(service, known) {
-            return Some(InstanceDelta { instance_count, ..InstanceDelta::default() });
+            return Some(InstanceDelta::default());
         }
         let log = service.changes.0.as_ref()?;
         if known < log.since.max(self.tables.restored) || service.revision < known {
@@ -67,7 +64,7 @@ impl Catalog {
             }
         }
         let changed = group_by_node(changed.into_iter()).collect();
-        Some(InstanceDelta { changed, removed, instance_count })
+        Some(InstanceDelta { changed, removed })
     }
 }
 

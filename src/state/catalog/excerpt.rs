@@ -52,7 +52,7 @@ pub struct Excerpt {
     /// Updates `packed`, or else the agent's copy. `nodes` and `unchanged` are then empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delta: Option<InstanceDelta>,
-    /// The digest of the whole service or node at `revision`. Servers up to 0.18.0 omit this field.
+    /// The digest of the whole service or node at `revision`. A token has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
     /// If a token was requested, its grants. `None` if no token has the secret.

@@ -119,7 +119,7 @@ impl LightAgent {
         let Fleet { options, pool, tally, .. } = &*self.fleet;
         let mut backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
         let bytes = loop {
-            match pool.join(self.machine, options.legacy).await {
+            match pool.join(self.machine).await {
                 Some(bytes) => break bytes,
                 None => sleep(backoff.next_delay()).await,
             }
@@ -236,15 +236,14 @@ impl LightAgent {
         patience: Duration,
         prefetch: Option<&Prefetch>,
     ) -> Option<(Response, usize)> {
-        let is_compact = !self.fleet.options.legacy;
         let prefetch = prefetch.map(|Prefetch { known, pass }| {
             json!({
                 "rules": Authorizer::allow_all().node_and_service_rules(), "known": known,
-                "instances_max": if is_compact { PREFETCH_INSTANCES_DEFAULT } else { 10_000 },
-                "after": pass.as_ref().map(|(_, cursor)| cursor), "ignores_output": is_compact,
+                "instances_max": PREFETCH_INSTANCES_DEFAULT,
+                "after": pass.as_ref().map(|(_, cursor)| cursor), "ignores_output": true,
             })
         });
-        let request = encode_message(&Request { known, patience, prefetch, is_compact });
+        let request = encode_message(&Request { known, patience, prefetch, is_compact: true });
         let body =
             self.call(RpcMethod::Subscribe, request, patience + Duration::from_secs(3)).await?;
         Some((decode_message(&body).ok()?, body.len()))

@@ -72,8 +72,8 @@ impl LightPool {
     }
 
     /// Makes one attempt to join, and returns the bytes that the seeds have sent.
-    pub(crate) async fn join(&self, machine: Machine, is_legacy: bool) -> Option<u64> {
-        let is_large = !is_legacy && LARGE_POOL_MIN <= lock(&self.live).len();
+    pub(crate) async fn join(&self, machine: Machine) -> Option<u64> {
+        let is_large = LARGE_POOL_MIN <= lock(&self.live).len();
         let join = |offset| self.join_seed(machine, machine.server(offset), is_large);
         let mut first = Box::pin(join(0));
         let bytes = match timeout(HEAD_START * is_large.into(), &mut first).await {

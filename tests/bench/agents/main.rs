@@ -2,7 +2,7 @@
 //! agents that speak the same protocols from this process.
 //!
 //! ```text
-//! cargo bench --bench agents -- [--agents 5000] [--secure] [--legacy] [--lictor PATH]
+//! cargo bench --bench agents -- [--agents 5000] [--secure] [--lictor PATH]
 //! ```
 //!
 //! It creates its own network namespace. All processes share the same cores, so the times are longer
@@ -62,9 +62,6 @@ struct BenchOptions {
     /// Use mutual TLS and ACLs
     #[arg(long)]
     secure: bool,
-    /// Let the light agents join and subscribe as version 0.17.0 does
-    #[arg(long)]
-    legacy: bool,
     /// Fail if a count of bytes or calls exceeds its limit
     #[arg(long)]
     check: bool,

@@ -82,10 +82,6 @@ impl CachedExcerpt {
         [before, after]
     }
 
-    fn instance_count(&self) -> usize {
-        self.nodes.values().map(|it| it.services.len()).sum()
-    }
-
     fn base_revision(&self) -> Revision {
         if self.is_outdated { Revision(0) } else { self.revision }
     }
@@ -131,7 +127,6 @@ impl ExcerptStore {
         cached.revision = excerpt.revision;
         cached.is_outdated = false;
         cached.grants = excerpt.grants;
-        let instance_count = excerpt.delta.as_ref().map(|it| it.instance_count);
         let [before, after] = match excerpt.delta {
             Some(delta) => cached.apply_delta(delta),
             None => cached.replace_nodes(excerpt.nodes, &excerpt.unchanged),
@@ -143,10 +138,7 @@ impl ExcerptStore {
             [&before, &after].map(|nodes| nodes.values().map(estimate_bytes).sum::<usize>());
         cached.bytes = cached.bytes + taken - freed;
         self.bytes = self.bytes + taken - freed;
-        let has_mismatch = match excerpt.digest {
-            Some(expected) => cached.digest != expected,
-            None => instance_count.is_some_and(|expected| cached.instance_count() != expected),
-        };
+        let has_mismatch = excerpt.digest.is_some_and(|expected| cached.digest != expected);
         // If the complete data has not matched, another download would not match either.
         cached.is_outdated |= has_mismatch && base != Revision(0) && !cached.has_mismatch;
         cached.has_mismatch = has_mismatch;

@@ -47,7 +47,7 @@ pub(super) struct CacheSnapshot {
     /// gossip pool.
     #[serde(default)]
     pub(super) servers: Vec<SocketAddr>,
-    /// Versions up to 0.17.0 use the alias. They would misread packed services, so they must find none.
+    /// The alias is in the files of versions up to 0.17.0.
     #[serde(default, rename = "packs", alias = "prefetched")]
     pub(super) prefetched: PrefetchStore,
     /// The cluster that the cached data comes from.
@@ -96,16 +96,14 @@ pub(super) struct ExcerptChange {
     /// The server's data for `key`, or `None` if the key was evicted from the cache.
     #[serde(default)]
     pub(super) excerpt: Option<Excerpt>,
-    /// Replaces an `excerpt` that has an `InstanceDelta`. Versions up to 0.17.0 thus evict the service,
-    /// instead of taking it for empty.
+    /// The files of versions 0.18.0 and 0.19.0 have this in place of an `excerpt` with an `InstanceDelta`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) delta: Option<Excerpt>,
 }
 
 impl ExcerptChange {
-    pub(super) fn new(key: ExcerptKey, known: Revision, mut excerpt: Option<Excerpt>) -> Self {
-        let delta = excerpt.take_if(|it| it.delta.is_some());
-        Self { key, known, excerpt, delta }
+    pub(super) fn new(key: ExcerptKey, known: Revision, excerpt: Option<Excerpt>) -> Self {
+        Self { key, known, excerpt, delta: None }
     }
 }
 

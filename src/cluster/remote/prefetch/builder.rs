@@ -14,9 +14,7 @@ use lictor_state::catalog::state::ServiceEntry;
 
 use crate::remote::message::encode_message;
 use crate::remote::pack::{PackCache, PackKind};
-use crate::remote::prefetch::page::{
-    Cutoff, PrefetchPage, PrefetchRequest, ServiceDelta, hash_service_revisions,
-};
+use crate::remote::prefetch::page::{Cutoff, PrefetchPage, PrefetchRequest, ServiceDelta};
 
 #[derive(Default)]
 pub(in crate::remote) struct PageBuilder {
@@ -33,7 +31,6 @@ struct Selection {
     /// Each service with its revision, ordered by name.
     services: Vec<(Revision, Arc<ServiceEntry>)>,
     cutoff: Option<Cutoff>,
-    checksum: u64,
     digest: Digest,
 }
 
@@ -43,16 +40,12 @@ impl PageBuilder {
         &self,
         view: &View,
         request: &PrefetchRequest,
-        is_compact: bool,
         page_bytes: usize,
     ) -> PrefetchPage {
-        let Selection { revision, ref services, ref cutoff, checksum, digest, .. } =
+        let Selection { revision, ref services, ref cutoff, digest, .. } =
             *self.select(view, request);
         let digest = Some(digest);
-        let mut page = PrefetchPage { revision, checksum, digest, ..PrefetchPage::default() };
-        if cutoff.is_some() && !is_compact {
-            return PrefetchPage { is_over_limit: true, ..page };
-        }
+        let mut page = PrefetchPage { revision, digest, ..PrefetchPage::default() };
         page.cutoff.clone_from(cutoff);
         // The server does not know whether a changed service was below the agent's cutoff.
         let base = if request.cutoff.is_some() { Revision(0) } else { request.known };
@@ -60,11 +53,7 @@ impl PageBuilder {
         let mut bytes = 0;
         let restored = view.table_revisions().restored;
         for (revision, service) in services {
-            let changed = if request.ignores_output {
-                service.revision_without_output().max(restored)
-            } else {
-                *revision
-            };
+            let changed = service.revision_without_output().max(restored);
             if changed <= request.known && is_below(service, request.cutoff.as_ref()) {
                 continue;
             }
@@ -76,8 +65,7 @@ impl PageBuilder {
             if sent_until == end.as_ref() {
                 continue;
             }
-            let packed = is_compact.then(|| self.pack_changes(view, service, base));
-            let (change, last_node) = if let Some(change) = packed.flatten() {
+            let (change, last_node) = if let Some(change) = self.pack_changes(view, service, base) {
                 bytes += change.size_bytes();
                 (change, if page_bytes <= bytes { end.clone() } else { None })
             } else {
@@ -130,11 +118,9 @@ impl PageBuilder {
         let selected = visible.into_iter().filter(|it| is_below(it, cutoff.as_ref()));
         let services: Vec<_> =
             selected.map(|it| (it.revision.max(restored), Arc::clone(it))).collect();
-        let checksum = hash_service_revisions(services.iter().map(|(revision, _)| *revision));
         let digest = services.iter().map(|(_, service)| service.digest()).sum();
         let rules = rules.clone();
-        let selection =
-            Selection { rules, instances_max, revision, services, cutoff, checksum, digest };
+        let selection = Selection { rules, instances_max, revision, services, cutoff, digest };
         Arc::clone(lock(&self.last_selection).insert(Arc::new(selection)))
     }
 }
@@ -183,8 +169,7 @@ fn list_rows(
     (change, None)
 }
 
-/// The node in a cursor that follows a whole service. It sorts last, so an older server also
-/// continues at the right place.
+/// The node in a cursor that follows a whole service. It sorts last.
 const END_OF_SERVICE: &str = "\u{10ffff}";
 
 /// Maximum serialized size of one service's instances on one node. The rest of an RPC message is

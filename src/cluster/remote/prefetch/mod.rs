@@ -59,8 +59,6 @@ pub enum PrefetchState {
     TooManyInstances,
     /// The services are larger than [`PREFETCH_BYTES_MAX`].
     TooManyBytes,
-    /// The server's version does not support prefetching.
-    Unsupported,
 }
 
 impl PrefetchState {
@@ -73,7 +71,6 @@ impl PrefetchState {
             Self::Off => "off",
             Self::TooManyInstances => "too_many_instances",
             Self::TooManyBytes => "too_many_bytes",
-            Self::Unsupported => "unsupported",
         }
     }
 
@@ -85,7 +82,6 @@ impl PrefetchState {
             Self::Delayed => "the busy servers are still sending them",
             Self::TooManyInstances => "there are more instances than `dns_config.prefetch_limit`",
             Self::TooManyBytes => "they would take too much memory",
-            Self::Unsupported => "the server's version does not support it",
         };
         Some(format!(
             "Services are not prefetched in full, because {reason}. During an outage, the missing ones resolve only if they were queried before."
@@ -177,8 +173,7 @@ impl Prefetcher {
             ignores_output: true,
         };
         // Ask the server to long-poll only once all services have been prefetched. Until then the
-        // agent needs an immediate response, which is also how it detects an older server that
-        // ignores prefetch requests.
+        // agent needs an immediate response.
         let is_current = self.state == self.state_after_pass() && request.after.is_none();
         (Some(request), if is_current { Duration::MAX } else { Duration::ZERO })
     }
@@ -187,7 +182,7 @@ impl Prefetcher {
     pub(super) fn apply_prefetch_response(
         &mut self,
         request: &PrefetchRequest,
-        page: Option<PrefetchPage>,
+        page: PrefetchPage,
         pause: Duration,
     ) -> PrefetchChange {
         let Some(scope) = &self.scope else { return PrefetchChange::None };
@@ -195,21 +190,13 @@ impl Prefetcher {
             return PrefetchChange::None;
         }
         let agent_count = scope.agent_count;
-        let retry = RETRY_MIN.max(RETRY_PER_AGENT.saturating_mul(agent_count));
-        let Some(page) = page else {
-            return self.pause_and_clear_prefetched_data(PrefetchState::Unsupported, retry);
-        };
-        if page.is_over_limit {
-            return self.pause_and_clear_prefetched_data(PrefetchState::TooManyInstances, retry);
-        }
         self.due = Instant::now() + pause;
         let has_changes = self.store.is_changed_by(&page);
         // A newer revision alone is not worth a write of the cache file.
         let needs_saving = self.store.is_changed_beyond_revision_by(&page);
         let is_incremental = self.store.known != Revision(0);
         self.pass_bytes += if is_incremental { page.size_bytes() } else { 0 };
-        if !self.store.apply_page_and_verify_checksum(page.clone()) {
-            // A newer server may have omitted revisions, so this is no evidence of wrong data.
+        if self.store.apply_page(page.clone()).is_none() {
             self.refetch_all_services();
             return PrefetchChange::Reset;
         }
@@ -302,13 +289,6 @@ const DELAY_PER_BYTE: Duration = Duration::from_nanos(30);
 
 /// With shorter pauses, a download ends before an operator could read a notice about it.
 const NOTICED_PAUSE_MIN: Duration = Duration::from_secs(1);
-
-/// Minimum delay before prefetching is tried again after an older server has refused it.
-const RETRY_MIN: Duration = Duration::from_secs(5);
-
-/// The retry interval of suspended prefetching grows by this much per agent, which limits all
-/// agents together to ten retries per second.
-const RETRY_PER_AGENT: Duration = Duration::from_millis(100);
 
 /// Retry interval after exceeding [`PREFETCH_BYTES_MAX`]. It is long because each attempt transfers
 /// that many bytes.

@@ -21,8 +21,8 @@ pub(in crate::remote) struct PrefetchRequest {
     /// The services that the agent lacks at the revision `known`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::remote) cutoff: Option<Cutoff>,
-    /// Whether the server may omit the services whose checks have only new output. Agents up to 0.18.0
-    /// need their revisions for the `checksum`.
+    /// A server of version 0.19.0 also sends the services whose checks have only new output, unless this
+    /// is set.
     #[serde(default)]
     pub(in crate::remote) ignores_output: bool,
 }
@@ -40,8 +40,6 @@ pub(super) type PrefetchCursor = (ServiceName, NodeName);
 pub(in crate::remote) struct PrefetchPage {
     /// The `discovery_revision` of the server's catalog.
     pub(super) revision: Revision,
-    /// Replaces `cutoff` if either side runs 0.17.0 or older. The page then contains no services.
-    pub(super) is_over_limit: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) cutoff: Option<Cutoff>,
     pub(super) services: Vec<ServiceDelta>,
@@ -51,17 +49,13 @@ pub(in crate::remote) struct PrefetchPage {
     /// the others. Only set in the last response of an update, and only if a service may have been
     /// removed.
     pub(super) all: Option<Vec<ServiceName>>,
-    /// A hash of the revisions of all services that the request's ACL rules can read. An agent that
-    /// gets or knows no `digest` compares it with its own copy, and fetches all services again on a
-    /// mismatch.
-    pub(super) checksum: u64,
-    /// The sum of the digests of those services. Servers up to 0.18.0 omit this field.
+    /// The sum of the digests of all those services. Only old cache files lack it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::remote) digest: Option<Digest>,
 }
 
 /// The changes to one service, either as `packed` and `patch`, or as `changed` and `all`. The latter
-/// serve versions up to 0.17.0, and a service that must be split across pages.
+/// serve a service that must be split across pages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ServiceDelta {
     pub(super) name: ServiceName,
@@ -97,10 +91,4 @@ impl ServiceDelta {
         let rows = self.changed.iter().map(|(_, row)| row).chain(&self.packed).chain(&self.patch);
         names.chain(rows.map(Bytes::len)).sum()
     }
-}
-
-/// Hashes the service revisions. A mismatch shows that an agent's prefetched services come from
-/// another cluster, whose revisions are unrelated.
-pub(super) fn hash_service_revisions(revisions: impl Iterator<Item = Revision>) -> u64 {
-    revisions.fold(0, |sum, revision| sum.rotate_left(7) ^ revision.0)
 }

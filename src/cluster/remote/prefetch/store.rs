@@ -12,7 +12,7 @@ use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use serde::{Deserialize, Serialize};
 
-use crate::remote::prefetch::page::{Cutoff, PrefetchCursor, PrefetchPage, hash_service_revisions};
+use crate::remote::prefetch::page::{Cutoff, PrefetchCursor, PrefetchPage};
 use crate::remote::prefetch::service::PrefetchedService;
 
 /// All prefetched services. This struct is also their format in the cache file.
@@ -85,17 +85,12 @@ impl PrefetchStore {
         self.is_changed_by(page) && (!is_empty || self.pass.is_some())
     }
 
-    /// Applies one server response with changed services. Returns `false` if the stored services
-    /// then do not match the server's checksum, which is verified only if the update fits into a
-    /// single response and has no digest.
-    pub(in crate::remote) fn apply_page_and_verify_checksum(&mut self, page: PrefetchPage) -> bool {
-        let is_only_page = self.pass.is_none() && page.next.is_none();
+    /// Applies one server response with changed services. Returns `None` if it is malformed.
+    pub(in crate::remote) fn apply_page(&mut self, page: PrefetchPage) -> Option<()> {
         let pass_revision =
             self.pass.take().map_or(page.revision, |(pass_revision, _)| pass_revision);
         for change in page.services {
-            if self.services.entry(change.name.clone()).or_default().apply(change).is_none() {
-                return false;
-            }
+            self.services.entry(change.name.clone()).or_default().apply(change)?;
         }
         if let Some(all) = page.all {
             let all: BTreeSet<ServiceName> = all.into_iter().collect();
@@ -106,9 +101,7 @@ impl PrefetchStore {
             Some(cursor) => self.pass = Some((pass_revision, cursor)),
             None => (self.known, self.cutoff) = (pass_revision, self.pass_cutoff.take()),
         }
-        !is_only_page
-            || page.digest.is_some()
-            || hash_service_revisions(self.services.values().map(|it| it.revision)) == page.checksum
+        Some(())
     }
 
     /// Returns whether all services have been fetched, and `name` was not among them.

@@ -3,34 +3,6 @@
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn large_cache_shrinks_only_for_an_older_server_and_keeps_own_data() {
-    let cluster = FakeCluster::new();
-    *cluster.level.lock().unwrap() = Some(CommandLevel::CURRENT);
-    cluster.set_token("a", true);
-    let agent = cluster.start_agent(None, Now(0));
-    let token = ExcerptKey::Token(SecretHash::from_secret("a"));
-    agent.set_own_token("a");
-    agent.cache.subscribe(&token).await.unwrap();
-    sleep(Duration::from_secs(60)).await;
-    let names: Vec<_> = (0..2_100).map(|number| format!("s{number}")).collect();
-    for name in &names {
-        cluster.register(&name[..2], name, "passing");
-        agent.cache.subscribe(&service_key(name)).await.unwrap();
-    }
-    let count_cached = || names.iter().filter(|it| agent.cache.is_cached(&service_key(it))).count();
-    sleep(Duration::from_secs(1)).await;
-    assert_eq!(count_cached(), names.len());
-
-    *cluster.level.lock().unwrap() = None;
-    cluster.register("own", "web", "passing");
-    sleep(Duration::from_secs(1)).await;
-    assert!((1_024..=1_500).contains(&count_cached()), "{}", count_cached());
-    assert!(agent.cache.is_confirmed());
-    assert!(agent.cache.is_cached(&token) && agent.cache.is_cached(&node_key("own")));
-    agent.stop().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn idle_tokens_are_evicted_only_after_their_revocation() {
     let cluster = FakeCluster::new();
     let agent = cluster.start_agent(None, Now(0));
@@ -52,7 +24,6 @@ async fn idle_tokens_are_evicted_only_after_their_revocation() {
 #[tokio::test(start_paused = true)]
 async fn large_cache_sends_short_calls_after_changes_and_during_an_outage() {
     let cluster = FakeCluster::new();
-    *cluster.level.lock().unwrap() = Some(CommandLevel::CURRENT);
     let agent = cluster.start_agent(None, Now(0));
     for name in (0..500).map(|number| format!("s{number}")) {
         cluster.register(&name[..2], &name, "passing");
@@ -72,16 +43,6 @@ async fn large_cache_sends_short_calls_after_changes_and_during_an_outage() {
     // The list of all keys has about 9,000 bytes.
     let average = cluster.request_bytes.load(Ordering::Relaxed) / cluster.call_count();
     assert!(average < 500, "{average}");
-
-    // After a rollback, the only server that returns is older and has no leader.
-    cluster.set_servers_up(false);
-    *cluster.level.lock().unwrap() = None;
-    *cluster.age.lock().unwrap() = Duration::from_secs(60);
-    sleep(Duration::from_secs(1)).await;
-    cluster.register("s7", "s7", "warning");
-    cluster.servers[&server_address(1)].is_up.send_replace(true);
-    sleep(Duration::from_secs(10)).await;
-    assert!(agent.format_services().contains("s7: s7 warning"));
     agent.stop().await;
 }
 

@@ -47,7 +47,7 @@ fn change_randomly(cluster: &FakeCluster, rng: &mut Rng) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn copies_follow_random_changes_through_crashes_and_older_servers() {
+async fn copies_follow_random_changes_through_crashes() {
     for count in [40, 260] {
         check_random_changes(count).await;
     }
@@ -62,7 +62,6 @@ async fn check_random_changes(count: usize) {
         let agent = cluster.start_prefetching_agent(file.clone(), scope_with_limit(1_000)).await;
         assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
         for _ in 0..20 {
-            cluster.is_plain.store(rng.u8(..8) == 0, Ordering::Relaxed);
             for _ in 0..rng.choice([1, 1, 1, 2, 8, 80]).unwrap() {
                 change_randomly(&cluster, &mut rng);
             }
@@ -136,19 +135,4 @@ async fn packed_services_span_several_pages() {
         .await
         .assert_prefetched_all(&cluster);
     assert!((600_000..650_000).contains(&cluster.take_response_bytes()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn wrong_copy_is_replaced_after_a_delta_without_a_digest() {
-    let cluster = cluster_with_instances(40);
-    *cluster.digest_filter.lock().unwrap() = Some(|_| None);
-    let fork = cluster.catalog.lock().unwrap().clone();
-    cluster.register("lost", "web", "passing");
-    let agent = cluster.start_agent(None, Now(0));
-    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
-    *cluster.catalog.lock().unwrap() = fork;
-    cluster.register("n1", "web", "warning");
-    cluster.register("n2", "web", "warning");
-    wait_for_updates().await;
-    agent.assert_has_current_web(&cluster);
 }

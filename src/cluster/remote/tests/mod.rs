@@ -57,14 +57,8 @@ struct FakeCluster {
     calls: AtomicUsize,
     /// The time since the servers' last contact with the leader.
     age: Mutex<Duration>,
-    /// The command level that the servers publish.
-    level: Mutex<Option<CommandLevel>>,
     /// The error with which each server rejects writes, if any.
     write_errors: Mutex<BTreeMap<SocketAddr, Result<ProposeError, RpcError>>>,
-    /// Whether the servers simulate a version without prefetch support.
-    ignores_prefetch: AtomicBool,
-    /// Whether the servers simulate version 0.17.0, which has no compact responses.
-    is_plain: AtomicBool,
     /// The pause between prefetched pages that busy servers add.
     prefetch_pause: Mutex<Duration>,
     digest_filter: Mutex<Option<DigestFilter>>,
@@ -74,7 +68,7 @@ struct FakeCluster {
     request_bytes: AtomicUsize,
 }
 
-/// Changes or removes each digest in transit, to simulate servers of another version.
+/// Changes or removes each digest in transit.
 type DigestFilter = fn(Digest) -> Option<Digest>;
 
 struct FakeServer {
@@ -119,10 +113,7 @@ impl FakeCluster {
             servers,
             calls: AtomicUsize::new(0),
             age: Mutex::default(),
-            level: Mutex::default(),
             write_errors: Mutex::default(),
-            ignores_prefetch: AtomicBool::new(false),
-            is_plain: AtomicBool::new(false),
             prefetch_pause: Mutex::default(),
             digest_filter: Mutex::default(),
             rejects_digests: AtomicBool::new(false),
@@ -235,20 +226,11 @@ impl RpcTransport for FakeTransport {
         let server = &self.0.servers[&to];
         let status = move || {
             let age = *self.0.age.lock().unwrap();
-            let level = *self.0.level.lock().unwrap();
             let is_leader = to == server_address(1) && age.is_zero();
-            PublisherStatus { age, is_leader, level, wants_new_call: false }
+            PublisherStatus { age, is_leader, wants_new_call: false }
         };
         let mut request: message::SubscribeRequest = decode_message(&call.body).unwrap();
-        if 2_048 < request.known.len() && status().level < Some(CommandLevel::TAKEOVER) {
-            let reason = "an agent may subscribe to at most 1024 services, nodes and tokens";
-            return Box::pin(std::future::ready(Err(RpcError::Refused(reason.to_owned()))));
-        }
         self.0.request_bytes.fetch_add(call.body.len(), Ordering::Relaxed);
-        let is_older = status().level < Some(CommandLevel::TAKEOVER);
-        request.delta.take_if(|_| is_older);
-        request.prefetch.take_if(|_| self.0.ignores_prefetch.load(Ordering::Relaxed));
-        request.is_compact &= !self.0.is_plain.load(Ordering::Relaxed);
         let filter = self.0.digest_filter.lock().unwrap().unwrap_or(Some);
         request.digest = request.digest.and_then(filter);
         if self.0.rejects_digests.load(Ordering::Relaxed) {
@@ -269,8 +251,6 @@ impl RpcTransport for FakeTransport {
                     assert!(bytes <= RPC_BODY_BYTES_MAX);
                     self.0.response_bytes.fetch_add(bytes, Ordering::Relaxed);
                     let mut response: message::SubscribeResponse = decode_message(&answer?)?;
-                    response.has_baseline.take_if(|_| is_older);
-                    response.is_leader.take_if(|_| self.0.is_plain.load(Ordering::Relaxed));
                     response.prefetch_pause += *self.0.prefetch_pause.lock().unwrap();
                     filter_digests(&mut response, filter);
                     Ok(encode_message(&response))
@@ -382,8 +362,7 @@ async fn snapshot_restore_requests_one_full_sync() {
         restore,
         parts: 1,
         grace: None,
-        has_selection_fields: false,
-        level: None,
+        level: CommandLevel::FLOOR,
         keeps_check_history: true,
         keeps_check_settings: true,
         has_failovers: false,

@@ -148,9 +148,15 @@ async fn prefetch_tracks_random_changes_without_polling() {
 #[ignore = "slow"]
 async fn multi_page_service_converges_while_changing() {
     let cluster = FakeCluster::new();
-    cluster.is_plain.store(true, Ordering::Relaxed);
-    for number in 0..=4_096 {
-        cluster.register(&format!("n{number}"), "web", "passing");
+    let mut rng = Rng::with_seed(1);
+    // Random tags cannot be compressed, so the service is too large for a pack.
+    for number in 0..=3_000 {
+        let tags: Vec<String> =
+            (0..4).map(|_| (0..200).map(|_| rng.alphanumeric()).collect()).collect();
+        cluster.apply(serde_json::json!({
+            "op": "register", "node": format!("n{number}"), "machine": {"address": "10.0.0.9"},
+            "service": {"id": "web", "name": "web", "tags": tags},
+        }));
     }
     let agent = cluster.start_agent(None, Now(0));
     agent.cache.configure_prefetch(scope_with_limit(10_000));
@@ -168,7 +174,6 @@ async fn multi_page_service_converges_while_changing() {
         cluster.take_response_bytes() < full_bytes / 50,
         "a change costs one node and the names of the others"
     );
-    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::TooLarge));
     cluster.set_servers_up(false);
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
 }
@@ -203,12 +208,6 @@ async fn prefetch_is_dropped_while_it_cannot_be_updated() {
     cluster.deregister("n1", "web");
     check(PrefetchState::Complete, &["n2"]).await;
     cluster.set_servers_up(false);
-    check(PrefetchState::Complete, &["n2"]).await;
-    cluster.ignores_prefetch.store(true, Ordering::Relaxed);
-    cluster.set_servers_up(true);
-    check(PrefetchState::Unsupported, &[]).await;
-    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
-    cluster.ignores_prefetch.store(false, Ordering::Relaxed);
     check(PrefetchState::Complete, &["n2"]).await;
     agent.cache.configure_prefetch(scope_with_limit(0));
     check(PrefetchState::Off, &[]).await;

@@ -38,23 +38,20 @@ async fn leaderless_servers_respond_and_report_age() {
 
 #[tokio::test(start_paused = true)]
 async fn only_a_leader_makes_the_cache_go_back() {
-    for is_older_version in [false, true] {
-        let cluster = FakeCluster::new();
-        cluster.is_plain.store(is_older_version, Ordering::Relaxed);
-        cluster.register("own", "web", "critical");
-        let before = cluster.catalog.lock().unwrap().clone();
-        cluster.register("own", "web", "passing");
-        let agent = cluster.start_agent(None, Now(0));
-        assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
-        restart_without_a_leader(&cluster, before).await;
-        assert_eq!(agent.format_services(), "web: own passing\n");
-        assert_eq!(agent.cache.time_since_last_confirmation().as_secs(), 61);
-        *cluster.age.lock().unwrap() = Duration::ZERO;
-        sleep(Duration::from_secs(30)).await;
-        assert_eq!(agent.format_services(), "web: own critical\n");
-        assert!(agent.cache.is_confirmed());
-        agent.stop().await;
-    }
+    let cluster = FakeCluster::new();
+    cluster.register("own", "web", "critical");
+    let before = cluster.catalog.lock().unwrap().clone();
+    cluster.register("own", "web", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    restart_without_a_leader(&cluster, before).await;
+    assert_eq!(agent.format_services(), "web: own passing\n");
+    assert_eq!(agent.cache.time_since_last_confirmation().as_secs(), 61);
+    *cluster.age.lock().unwrap() = Duration::ZERO;
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(agent.format_services(), "web: own critical\n");
+    assert!(agent.cache.is_confirmed());
+    agent.stop().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,4 @@
-//! Tests that a client agent replaces the data that an older version wrote to the cache file,
-//! and follows the command level that the servers publish.
+//! Tests that a client agent replaces the data that an older version wrote to the cache file.
 
 use lictor_base::model::number::Priority;
 use lictor_state::acl::Authorizer;
@@ -63,22 +62,4 @@ async fn data_from_an_older_version_is_fetched_again() {
         let (_, snapshot, log) = CacheFile::open(path);
         assert!(snapshot.level == current && log.iter().all(|entry| entry.level == current));
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn agent_follows_the_published_level_without_polling() {
-    let cluster = cluster_with_priority(1);
-    let agent = cluster.start_agent(None, Now(0));
-    assert_eq!(agent.cache.subscribe(&service_key("db")).await, Ok(SubscribeOutcome::Cached));
-    let newer = CommandLevel(CommandLevel::CURRENT.0 + 1);
-    for level in [None, Some(CommandLevel::ZONES), Some(CommandLevel::CURRENT), Some(newer)] {
-        *cluster.level.lock().unwrap() = level;
-        sleep(Duration::from_secs(5)).await;
-        let known = agent.cache.shared.state.lock().unwrap().command_level;
-        assert_eq!(known, level.unwrap_or(CommandLevel::CURRENT));
-        let calls = cluster.calls.load(Ordering::Relaxed);
-        sleep(Duration::from_secs(5)).await;
-        assert_eq!(cluster.calls.load(Ordering::Relaxed), calls);
-    }
-    agent.stop().await;
 }
