@@ -15,15 +15,13 @@ use tokio::time::timeout;
 use crate::gossip::keyring::Keyring;
 use crate::gossip::pool::{PoolOptions, is_source_allowed};
 use crate::gossip::sockets::StreamDialer;
-use crate::gossip::wire::{self, CallbackMessage, MemberFilter, StreamFrame};
+use crate::gossip::wire::{self, CallbackMessage, StreamFrame};
 
 /// The result of a callback. Of several witnesses, the greatest result counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CallbackOutcome {
     /// The witness has not responded.
     Unanswered,
-    /// The witness has an older version.
-    Unsupported,
     /// The witness has found no agent at the address, or another one.
     Unreached,
     Reached,
@@ -64,8 +62,7 @@ impl Callbacks {
             Some(CallbackMessage::Response(Some(id))) if id == self.process_id => {
                 CallbackOutcome::Reached
             }
-            Some(_) => CallbackOutcome::Unreached,
-            None => CallbackOutcome::Unsupported,
+            _ => CallbackOutcome::Unreached,
         }
     }
 
@@ -93,9 +90,7 @@ impl Callbacks {
         message: CallbackMessage,
         response_timeout: Duration,
     ) -> Option<StreamFrame> {
-        // An older agent responds with the members that the filter selects.
-        let filter = MemberFilter::One(frame.sender.name.clone());
-        let frame = StreamFrame { filter, callback: Some(message), ..frame };
+        let frame = StreamFrame { callback: Some(message), ..frame };
         let mut stream = timeout(STEP_TIMEOUT, self.dialer.dial(to)).await.ok()?.ok()?;
         let response = timeout(response_timeout, async {
             wire::write_frame(&mut stream, &frame, &self.keyring).await?;

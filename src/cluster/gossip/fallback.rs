@@ -18,7 +18,7 @@ use crate::gossip::driver::PoolDriver;
 use crate::gossip::keyring::Keyring;
 use crate::gossip::membership::FallbackReply;
 use crate::gossip::sockets::StreamDialer;
-use crate::gossip::wire::{self, MemberFilter, StreamFrame};
+use crate::gossip::wire::{self, StreamFrame};
 
 /// Members that reply to probes over TCP but not over UDP.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,11 +50,7 @@ impl FallbackStreams {
 
 impl PoolDriver {
     pub(in crate::gossip) fn send_over_tcp(&mut self, to: SocketAddr, datagram: Vec<u8>) {
-        // Older agents cannot receive datagrams over TCP, and mistake this frame for a request for
-        // their member list. Set a filter that selects only one member, so that their response is
-        // small.
-        let filter = MemberFilter::One(self.membership.identity().name.clone());
-        let request = StreamFrame { filter, ..self.build_datagram_frame(vec![datagram]) };
+        let request = self.build_datagram_frame(vec![datagram]);
         let dialer = Arc::clone(&self.fallback.dialer);
         let keyring = self.keyring.clone();
         self.fallback.running.spawn(in_current_sim_process(async move {
@@ -128,7 +124,6 @@ async fn exchange_datagrams_over_tcp(
         Ok(Ok(StreamFrame { datagrams: Some(datagrams), .. })) => {
             FallbackReply::Datagrams(datagrams.into_iter().map(Vec::from).collect())
         }
-        Ok(Ok(StreamFrame { refusal: None, .. })) => FallbackReply::Unsupported,
         Ok(Ok(_) | Err(_)) | Err(_) => FallbackReply::Failed,
     }
 }

@@ -58,7 +58,7 @@ fn describe_rule(config: &Config) -> String {
 
 const ORIGIN_FILE: &str = "advertise-origin.json";
 
-/// Older versions read this file too, so it holds nothing but the address.
+/// Holds nothing but the address.
 const LATEST_FILE: &str = "advertise-addr";
 
 #[cfg(test)]

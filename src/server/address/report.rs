@@ -40,7 +40,6 @@ pub(super) fn describe_failure(
 
 /// Describes the problem of a member whose own report cannot be fetched, because of that problem.
 pub(crate) fn describe_lost_member(member: &Member) -> AgentProblem {
-    // Older versions put no address into the tag.
     let lost = member.tags.as_map().get(MemberTags::ADDRESS_LOST).and_then(|it| it.parse().ok());
     let cause = describe_loss(lost.unwrap_or(member.address), &NetworkInterfaces::default());
     let next_step = "restore that address, or see the agent's log for why it has not moved";

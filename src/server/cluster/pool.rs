@@ -376,7 +376,7 @@ impl PoolHandle {
         witness: SocketAddr,
         ip: IpAddr,
     ) -> CallbackOutcome {
-        let Some(pool) = &self.pool else { return CallbackOutcome::Unsupported };
+        let Some(pool) = &self.pool else { return CallbackOutcome::Unanswered };
         pool.request_callback(witness, ip).await
     }
 

@@ -1,7 +1,6 @@
 //! Computes this agent's network coordinate from the round-trip times of SWIM probes.
 //!
-//! The ack of every second probe carries the responder's coordinate. Agents of older versions send
-//! no coordinate, and ignore the ones they receive.
+//! The ack of every second probe carries the responder's coordinate.
 
 mod vivaldi;
 

@@ -115,38 +115,9 @@ impl Membership {
         filter: &MemberFilter,
         now: Now,
     ) -> Result<Vec<MemberRecord>, DatagramError> {
-        self.raise_incarnation_on_liveness_check(filter, &records);
         self.merge_records(records, now)?;
         self.detect_conflict_with_sender(sender);
         Ok(self.member_records_for_filter(filter))
-    }
-
-    /// Raises this agent's SWIM incarnation number when another agent checks over TCP whether it is
-    /// alive, even though the request lists it as alive.
-    ///
-    /// An older agent that cannot gossip over TCP sends such a request when it suspects this agent,
-    /// but omits the suspicion. It would declare this agent dead despite the response, unless the
-    /// response has a higher incarnation, which refutes the suspicion.
-    fn raise_incarnation_on_liveness_check(
-        &mut self,
-        filter: &MemberFilter,
-        records: &[MemberRecord],
-    ) {
-        let local = self.swim.identity().clone();
-        let is_check = matches!(filter, MemberFilter::One(name) if *name == local.name);
-        // A request for this agent's tags looks like a liveness check, except that its record of
-        // this agent has no tags. Ignore such a request.
-        let is_listed_alive = |record: &MemberRecord| {
-            record.identity == local && record.state == State::Alive && record.tags.is_some()
-        };
-        if is_check
-            && records.iter().any(is_listed_alive)
-            && matches!(self.local.state, LocalMemberState::Active)
-        {
-            let suspicion = foca::Member::new(local, self.local_incarnation(), State::Suspect);
-            // Fails only if this agent's identity cannot be encoded.
-            let _ = self.swim.apply_many([suspicion].into_iter(), false, &mut self.outbox);
-        }
     }
 
     /// Merges the member records received from another agent.

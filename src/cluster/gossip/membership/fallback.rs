@@ -55,8 +55,6 @@ pub(super) struct TcpFallback {
 struct PathState {
     /// Consecutive probes that were answered only over TCP.
     tcp_acks: u8,
-    /// Whether the member runs an older version that cannot receive gossip datagrams over TCP.
-    is_legacy: bool,
     tested_at: Option<Now>,
 }
 
@@ -71,9 +69,6 @@ pub(super) enum GossipTransport {
 pub(in crate::gossip) enum FallbackReply {
     /// The member processed the datagram, and these are its replies.
     Datagrams(Vec<Vec<u8>>),
-    /// The member runs an older version that cannot receive gossip datagrams over TCP: it
-    /// responded, but ignored the datagram.
-    Unsupported,
     Failed,
 }
 
@@ -223,14 +218,6 @@ impl TcpFallback {
         Some(blocked)
     }
 
-    /// Records whether a member runs an older version that cannot receive gossip datagrams over
-    /// TCP.
-    pub(super) fn set_member_lacks_tcp_fallback(&mut self, member: SocketAddr, is_legacy: bool) {
-        if let Some(path) = self.paths.get_mut(&member) {
-            path.is_legacy = is_legacy;
-        }
-    }
-
     /// Inspects a datagram that is sent over UDP, and sends a copy over TCP if necessary.
     fn duplicate_over_tcp_if_needed(
         &mut self,
@@ -250,7 +237,7 @@ impl TcpFallback {
             // Never duplicate an ack over TCP: it is returned on the transport on which its ping
             // arrived.
             Some(ProbeMessage::Ack(_)) => false,
-            None => needs_tcp && !path.is_some_and(|path| path.is_legacy),
+            None => needs_tcp,
         };
         if is_copied {
             self.send_over_tcp(to, datagram.to_vec());

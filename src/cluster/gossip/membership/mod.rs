@@ -223,26 +223,19 @@ impl Membership {
     ) {
         self.outbox.now = now;
         self.fallback.record_stream_closed(to);
-        let is_legacy = match reply {
+        match reply {
             FallbackReply::Datagrams(datagrams) => {
                 self.outbox.charge(STREAM_BYTES);
                 for datagram in datagrams {
                     // Ignore errors: an invalid reply is treated like a lost datagram.
                     let _ = self.handle_datagram(GossipTransport::Tcp, &datagram, now);
                 }
-                false
-            }
-            FallbackReply::Unsupported => {
-                self.fallback.record_probe_ack(GossipTransport::Tcp, to, &mut self.outbox);
-                self.unreachable.record_ack(to);
-                true
             }
             FallbackReply::Failed if self.fallback.is_awaiting_udp_ack(to) => {
-                return self.unreachable.record_failed_probe(to, &mut self.outbox);
+                self.unreachable.record_failed_probe(to, &mut self.outbox);
             }
-            FallbackReply::Failed => return,
-        };
-        self.fallback.set_member_lacks_tcp_fallback(to, is_legacy);
+            FallbackReply::Failed => {}
+        }
     }
 
     fn handle_datagram(

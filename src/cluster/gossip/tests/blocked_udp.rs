@@ -77,7 +77,7 @@ fn is_block_reported(network: &GossipNetwork) -> bool {
     network.agents.iter().enumerate().all(|(one, agent)| {
         let others = network.agents.iter().enumerate();
         let blocked = others.filter(|(other, _)| one != *other && is_blocked(one, *other));
-        agent.is_legacy || blocked.map(|(_, other)| other.address).eq(agent.udp_blocked.clone())
+        blocked.map(|(_, other)| other.address).eq(agent.udp_blocked.clone())
     })
 }
 
@@ -261,21 +261,6 @@ fn wan_pool_survives_with_a_round_trip_of_300_ms() {
     network.run_for(Duration::from_secs(120));
     assert!(network.is_converged() && is_block_reported(&network));
     assert_eq!(observed_failures(&network), []);
-}
-
-#[test]
-#[ignore = "slow"]
-fn no_member_fails_in_a_pool_with_one_legacy_agent() {
-    for block in BLOCKS {
-        for (seed, legacy) in [(0, 0), (1, 1), (2, 2)] {
-            let mut network = converged_pool(seed, 6);
-            network.agents[legacy].is_legacy = true;
-            block.apply(&mut network);
-            network.run_for(Duration::from_secs(60));
-            assert_eq!(observed_failures(&network), [], "{block:?}, agent {legacy} is legacy");
-            assert!(is_block_reported(&network), "{block:?}, agent {legacy} is legacy");
-        }
-    }
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn coordinates_estimate_rtt_between_agents() {
 }
 
 #[test]
-fn older_agents_ignore_coordinate_items() {
+fn coordinate_item_is_small_and_no_other_kind_of_item() {
     let mut item = Vec::new();
     WireCoordinate::new(&Coordinate::origin()).append_to(&mut item);
     assert!(MemberBroadcast::decode(&item[2..]).is_err());

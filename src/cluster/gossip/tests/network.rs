@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use foca::State;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::limits::GOSSIP_FALLBACK_TIMEOUT;
 use lictor_base::model::name::{Datacenter, NodeName};
@@ -67,8 +66,6 @@ pub(super) struct VirtualAgent {
     /// The side of a network partition. Only hosts on the same side can reach each other.
     pub(super) side: u8,
     pub(super) members: BTreeMap<NodeName, Member>,
-    /// Whether the agent simulates an older version that cannot send gossip datagrams over TCP.
-    pub(super) is_legacy: bool,
     /// The members to which this agent reports UDP as blocked.
     pub(super) udp_blocked: Vec<SocketAddr>,
     /// Number of open TCP connections that carry this agent's gossip datagrams.
@@ -196,7 +193,6 @@ impl GossipNetwork {
             last_icmp_at: BTreeMap::new(),
             side: 0,
             members: BTreeMap::new(),
-            is_legacy: false,
             udp_blocked: Vec::new(),
             fallback_streams: 0,
             conflicts: Vec::new(),
@@ -412,14 +408,7 @@ impl GossipNetwork {
                     self.send_over_tcp(agent, to, datagram);
                 }
                 GossipAction::UdpBlocked(members) => self.agents[agent].udp_blocked = members,
-                GossipAction::Exchange { to, filter, mut records, purpose } => {
-                    if self.agents[agent].is_legacy
-                        && matches!(purpose, ExchangePurpose::LivenessCheck(_))
-                    {
-                        for record in records.iter_mut().filter(|it| it.state == State::Suspect) {
-                            record.state = State::Alive;
-                        }
-                    }
+                GossipAction::Exchange { to, filter, records, purpose } => {
                     self.start_exchange(agent, to, filter, records, purpose);
                 }
                 GossipAction::LogConflict(conflict) => self.agents[agent].conflicts.push(conflict),
@@ -484,9 +473,6 @@ impl GossipNetwork {
     }
 
     fn send_over_tcp(&mut self, by: usize, address: SocketAddr, bytes: Vec<u8>) {
-        if self.agents[by].is_legacy {
-            return;
-        }
         self.fallback_count += 1;
         self.agents[by].fallback_streams += 1;
         self.sent_bytes += HEADER_BYTES + bytes.len();
@@ -513,9 +499,6 @@ impl GossipNetwork {
     }
 
     fn receive_over_tcp(&mut self, by: usize, to: usize, bytes: &[u8]) -> FallbackReply {
-        if self.agents[to].is_legacy {
-            return FallbackReply::Unsupported;
-        }
         let sender = self.agents[by].address;
         let replies = self.agents[to].membership.receive_over_tcp(sender, bytes, self.now);
         FallbackReply::Datagrams(replies.unwrap_or_default())

@@ -135,7 +135,6 @@ fn implausible_lamport_time_is_ignored() {
 }
 
 #[test]
-fn older_agents_ignore_event_items() {
-    // Older agents decode every item as a `MemberBroadcast`, and drop it if that fails.
+fn event_item_is_no_member_broadcast() {
     assert!(MemberBroadcast::decode(&deploy_event(1).encode()).is_err());
 }

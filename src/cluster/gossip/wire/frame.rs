@@ -49,7 +49,6 @@ pub(in crate::gossip) struct StreamFrame {
     /// In a request, an empty report that asks for the receiver's. In the response, that report.
     #[serde(rename = "p", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) problems: Option<ProblemReport>,
-    /// Older versions ignore this field.
     #[serde(rename = "b", default, skip_serializing_if = "Option::is_none")]
     pub(in crate::gossip) callback: Option<CallbackMessage>,
 }

@@ -10,8 +10,7 @@
 //! a callback from another agent.
 //!
 //! The agent withdraws by itself, because a server cannot distinguish a lost address from a blocked
-//! gossip port. This also works with older servers. Among only older agents, an outgoing connection
-//! replaces the callback.
+//! gossip port.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -373,7 +372,7 @@ impl Observation<'_> {
         find_result(&self.results.connects, ip).ok_or(AddressProbe::Connect(ip))
     }
 
-    /// Tests whether another agent reaches this one at `ip`. Older agents only accept a connection.
+    /// Tests whether another agent reaches this one at `ip`.
     fn verify(&self, ip: IpAddr) -> Result<Result<(), Obstacle>, AddressProbe> {
         if let Err(error) = self.listen(ip)? {
             return Ok(Err(Obstacle::Unbound(error)));
@@ -381,9 +380,6 @@ impl Observation<'_> {
         let is_reached =
             match find_result(&self.results.callbacks, ip).ok_or(AddressProbe::Callback(ip))? {
                 CallbackOutcome::Unanswered => return Ok(Err(Obstacle::Isolated(ip))),
-                CallbackOutcome::Unsupported => {
-                    find_result(&self.results.connects, ip).ok_or(AddressProbe::Connect(ip))?
-                }
                 CallbackOutcome::Unreached => false,
                 CallbackOutcome::Reached => true,
             };

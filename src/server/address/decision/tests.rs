@@ -36,17 +36,6 @@ fn address_that_others_reach_needs_neither_a_carrier_nor_an_interface() {
 }
 
 #[test]
-fn agent_moves_without_a_callback_among_older_agents() {
-    let setup = Setup::new(Role::MemberAmongOlder, Rule::Automatic);
-    let mut world = World::new(&setup);
-    for event in [Event::Nat(1), Event::Link(0)] {
-        world.apply(event, &setup).unwrap();
-    }
-    world.wait(SETTLED, &setup).unwrap();
-    assert_eq!(world.advertised(), Some(SECOND));
-}
-
-#[test]
 fn port_of_a_switch_may_return_later_than_the_others() {
     let setup = Setup::new(Role::Member, Rule::Automatic);
     let mut world = World::new(&setup);
@@ -77,7 +66,7 @@ fn start_verifies_an_address_that_only_the_name_of_its_interface_recommends() {
 
 fn enumerate_all(length: u32) {
     let mut violations = Vec::new();
-    for role in [Role::Member, Role::MemberAmongOlder, Role::LoneServer, Role::Alone] {
+    for role in [Role::Member, Role::LoneServer, Role::Alone] {
         for rule in [Rule::Automatic, Rule::Template, Rule::Literal, Rule::BehindNat] {
             let found = enumerate(&Setup::new(role, rule), length);
             violations.extend(found.into_iter().map(|it| format!("{role:?}, {rule:?}: {it:?}")));
@@ -125,8 +114,6 @@ fn enumerate(setup: &Setup, length: u32) -> BTreeMap<&'static str, (u64, String)
 enum Role {
     /// A client agent, or one of several servers. The decision treats them alike.
     Member,
-    /// The same, but no other agent supports callbacks.
-    MemberAmongOlder,
     /// The only server, with client agents.
     LoneServer,
     /// The only server, without other agents.
@@ -253,7 +240,6 @@ impl Machine {
                     _ if role == Role::Alone || self.connected().next().is_none() => {
                         CallbackOutcome::Unanswered
                     }
-                    Role::MemberAmongOlder => CallbackOutcome::Unsupported,
                     _ if self.is_reachable_at(ip) => CallbackOutcome::Reached,
                     _ => CallbackOutcome::Unreached,
                 };
