@@ -12,7 +12,6 @@ use lictor_base::model::address::Address;
 use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTiming, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
-use lictor_base::model::marker::UNREACHED_SERVER;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
@@ -22,7 +21,7 @@ use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::timeline::CatalogVersion;
 use lictor_state::catalog::view::ExcerptSet;
-use lictor_state::catalog::{Catalog, Command, CommandLevel, Reply, View, apply};
+use lictor_state::catalog::{Catalog, Command, Reply, View, apply};
 use lictor_state::cluster::{
     ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture, Proposer,
     ReadConsistency,
@@ -159,12 +158,6 @@ pub(crate) struct FakeCluster {
     pub(crate) proposal_count: AtomicUsize,
     /// The argument of the latest call to `subscribe_to_nodes`.
     pub(crate) subscribed_nodes: Mutex<BTreeSet<NodeName>>,
-    /// The command level of the oldest server.
-    pub(crate) level: Mutex<CommandLevel>,
-    /// If set, `level` is only assumed, as by servers up to 0.10.0 that have not reached a peer.
-    pub(crate) is_level_assumed: AtomicBool,
-    /// The command level that the servers publish.
-    pub(crate) published_level: Mutex<CommandLevel>,
 }
 
 impl FakeCluster {
@@ -183,9 +176,6 @@ impl FakeCluster {
             latency: Mutex::default(),
             proposal_count: AtomicUsize::new(0),
             subscribed_nodes: Mutex::default(),
-            level: Mutex::new(CommandLevel::CURRENT),
-            is_level_assumed: AtomicBool::new(false),
-            published_level: Mutex::new(CommandLevel::CURRENT),
         };
         (Arc::new(cluster), reader)
     }
@@ -243,12 +233,7 @@ impl Proposer for FakeCluster {
             {
                 return Err(ProposeError::Denied);
             }
-            let level = *self.level.lock().unwrap();
-            let command = command.downgrade_to_command_set_version(level);
-            if command.is_none() && self.is_level_assumed.load(Ordering::SeqCst) {
-                return Err(ProposeError::Peers(format!("server `new` {UNREACHED_SERVER}")));
-            }
-            Ok(self.apply(command.ok_or_else(|| ProposeError::outdated_server(&node("old")))?))
+            Ok(self.apply(command))
         })
     }
 
@@ -267,10 +252,6 @@ impl Proposer for FakeCluster {
     ) -> ProposeFuture<'a, ()> {
         let refused = ProposeError::Peers(format!("{change:?}"));
         Box::pin(async move { Err(refused) })
-    }
-
-    fn command_level(&self) -> CommandLevel {
-        *self.published_level.lock().unwrap()
     }
 
     fn subscribe_to_nodes(&self, nodes: &BTreeSet<NodeName>) {

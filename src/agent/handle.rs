@@ -35,7 +35,6 @@ use crate::local::ExistingChecks;
 use crate::probe::{NetworkProber, Prober};
 use crate::remote_job::RemoteJobRunner;
 use crate::schedule::LateChecks;
-use crate::sync::fields::FieldMask;
 use crate::sync::foreign::ForeignEntries;
 use crate::sync::removed::RemovedTokens;
 use crate::sync::task::{CatalogSyncer, Generation, LeaveRequest, SyncProgress};
@@ -147,7 +146,7 @@ impl Agent {
         let history = task.history.clone();
         let problems = options.problems.clone();
         let late_checks = Arc::clone(&task.late_checks.published);
-        let field_mask = FieldMask::new(Arc::clone(&proposer), reader.clone(), clock);
+
         let syncer = CatalogSyncer {
             options: Arc::clone(&options),
             local: Arc::clone(&local),
@@ -162,7 +161,6 @@ impl Agent {
             synced_since: None,
             foreign: ForeignEntries::default(),
             log: Mutex::default(),
-            field_mask,
             refused: Mutex::default(),
             removed_tokens: RemovedTokens::default(),
             refused_items: Mutex::default(),

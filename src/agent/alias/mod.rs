@@ -268,8 +268,7 @@ impl<'a> AliasResolver<'a> {
             return AliasState { status, output, stage, mirrors_maintenance: false };
         }
         let is_in_maintenance = targets.iter().any(|target| self.is_in_maintenance(target));
-        // The maintenance of this node already excludes its primaries from DNS. With servers up to
-        // 0.17.0, a critical alias would also cause a permanent failover.
+        // The maintenance of this node already excludes its primaries from DNS.
         targets.retain(|target| !(target.is_local_node_maintenance() && self.guards_primary(root)));
         let count = targets.len();
         targets.retain(|target| target.local.is_none_or(|check| !check.life.is_pending()));

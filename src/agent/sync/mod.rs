@@ -23,11 +23,7 @@ mod repair;
 
 mod deferral;
 
-pub(crate) mod fields;
-
 pub(crate) mod foreign;
-
-pub(crate) mod legacy;
 
 pub(crate) mod log;
 
@@ -62,12 +58,10 @@ use lictor_state::catalog::command::{
     CheckRegistration, Deregistration, DeregistrationTarget, NodeAttributes, Registration,
 };
 use lictor_state::catalog::diff::diff_maps;
-use lictor_state::catalog::fields::VersionedField;
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::lifecycle::Phase;
 use crate::maintenance::is_service_maintenance_check;
-use crate::sync::fields::without_ignored_fields;
 use crate::sync::withhold::{
     RemovalFilter, awaits_new_address, is_registration_withheld, mark_retained_result,
 };
@@ -129,8 +123,6 @@ pub(crate) struct SyncScope {
     reregistered: BTreeSet<ServiceId>,
     /// Failing checks that are written even if they are unchanged, because they have a new grace.
     restarted: BTreeSet<CheckId>,
-    /// The fields that the catalog cannot store. Their absence alone causes no write.
-    ignored_fields: BTreeSet<VersionedField>,
 }
 
 impl SyncScope {
@@ -266,7 +258,7 @@ pub(crate) fn plan_sync(
     let mut node_info =
         desired.local.moved_node_info.as_deref().unwrap_or(desired.node_info).clone();
     node_info.meta.extend(desired.local.node_meta.as_ref().clone());
-    if entry.is_none_or(|entry| !has_same_node_info(&entry.node, &node_info, scope)) {
+    if entry.is_none_or(|entry| !has_same_node_info(&entry.node, &node_info)) {
         diff.node_registration =
             Some(build_register_command(desired, Some(node_info), None, Vec::new()));
     }
@@ -288,11 +280,7 @@ pub(crate) fn plan_sync(
         service.locality = service.locality.or_else(|| desired.node_info.locality.clone());
         // `service` has the same create and modify revisions as the catalog's entry, so the two
         // structs can be compared as a whole, including any fields that are added later.
-        let is_same = before.is_some_and(|before| {
-            let storable = without_ignored_fields(&service, before, &scope.ignored_fields);
-            let is_reregistered = scope.reregistered.contains(id);
-            before.eq_case_sensitive(if is_reregistered { &service } else { &storable })
-        });
+        let is_same = before.is_some_and(|before| before.eq_case_sensitive(&service));
         let is_existing = before.is_some_and(|before| before.name == service.name);
         if is_same || (is_existing && moved.contains(id)) {
             continue;
@@ -473,9 +461,8 @@ fn build_register_command(
     Command::Register(Box::new(Registration { node, node_info, service, checks }))
 }
 
-fn has_same_node_info(node: &Node, node_info: &NodeAttributes, scope: &SyncScope) -> bool {
-    let storable = without_ignored_fields(node_info, node, &scope.ignored_fields);
-    let NodeAttributes { id, address, tagged_addresses, meta, locality } = &*storable;
+fn has_same_node_info(node: &Node, node_info: &NodeAttributes) -> bool {
+    let NodeAttributes { id, address, tagged_addresses, meta, locality } = node_info;
     (id.is_empty() || node.id == *id)
         && node.address == *address
         && node.tagged_addresses == *tagged_addresses
@@ -535,7 +522,6 @@ enum CheckComparison {
 }
 
 fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -> CheckComparison {
-    let after = without_ignored_fields(after, before, &scope.ignored_fields);
     let is_same = before.name == after.name
         && before.status == after.status
         && before.notes == after.notes

@@ -8,8 +8,8 @@ use lictor_base::model::name::ServiceId;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
 use lictor_base::util::lock::lock;
+use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{Deregistration, FailoverAction};
-use lictor_state::catalog::{Command, CommandLevel};
 use lictor_state::cluster::ProposeError;
 
 use crate::LocalView;
@@ -25,13 +25,11 @@ impl CatalogSyncer {
         &self,
         primaries: BTreeSet<ServiceId>,
     ) -> SyncOutcome {
-        if self.proposer.command_level() < CommandLevel::FAILOVER {
-            return SyncOutcome::InSync;
-        }
         for id in primaries {
             let request = FailoverAction::AwaitStartup(self.options.node.clone(), id).into();
             let principals = self.principal_selector().list_candidates(&request).await;
-            let result = self.field_mask.propose(Author::default(), &principals, request).await;
+            let result =
+                self.proposer.propose_until_allowed(Author::default(), &principals, request).await;
             // A refusal, as for an instance that is not registered yet, must not delay the sync.
             if result.is_err_and(|it| is_transient(&it)) {
                 return SyncOutcome::NoLeader;
@@ -82,7 +80,7 @@ impl CatalogSyncer {
         planned_from.move_edited_check_first(&mut command, &lock(&self.synced_changes), now);
         let author = planned_from.find_author(&command, &lock(&self.synced_changes), now);
         let changes = planned_from.list_changes_in(&command);
-        match self.field_mask.propose(author, &principals, command).await {
+        match self.proposer.propose_until_allowed(author, &principals, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => {
                     lock(&self.synced_changes).add(changes, now);
@@ -152,7 +150,7 @@ impl CatalogSyncer {
         author: Author,
     ) -> Result<(), String> {
         let node = self.options.node.clone();
-        let command = if may_return && CommandLevel::TAKEOVER <= self.proposer.command_level() {
+        let command = if may_return {
             FailoverAction::Leave(node).into()
         } else {
             Command::Deregister(Deregistration::of_node(node))

@@ -8,13 +8,13 @@ use lictor_base::model::health::HealthStatus::Critical;
 use lictor_base::model::limits::PRIMARY_RETURN_TIME;
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::time::Now;
+use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{CheckRegistration, Deregistration, DeregistrationTarget};
 use lictor_state::catalog::state::NodeEntry;
-use lictor_state::catalog::{Command, CommandLevel};
 
 use crate::LocalView;
 use crate::lifecycle::Lifecycle;
-use crate::sync::{SyncPlan, legacy};
+use crate::sync::SyncPlan;
 
 /// Keeps a sync from replacing a primary with `failback = false` that is only starting.
 pub(super) struct GracePlanner<'a> {
@@ -27,15 +27,11 @@ pub(super) struct GracePlanner<'a> {
 
 impl GracePlanner<'_> {
     /// Gives the plan's checks their graces, and lists the primaries that no check can cover.
-    pub(super) fn add_graces(&self, plan: &mut SyncPlan, level: CommandLevel) {
+    pub(super) fn add_graces(&self, plan: &mut SyncPlan) {
         for check in plan.checks_mut() {
             check.grace = self.grace(check);
         }
         plan.awaited_primaries = self.find_renamed_primaries(&plan.commands);
-        if level < CommandLevel::GRACE {
-            let starting = legacy::take_graces(plan.checks_mut(), self.entry);
-            plan.awaited_primaries.extend(starting);
-        }
     }
 
     fn grace(&self, check: &CheckRegistration) -> Option<Duration> {

@@ -24,7 +24,6 @@ use tokio_util::sync::CancellationToken;
 use crate::change_log::authors::SyncedChanges;
 use crate::clock::AgentClock;
 use crate::sync::deferral::DeferredOutputs;
-use crate::sync::fields::FieldMask;
 use crate::sync::foreign::ForeignEntries;
 use crate::sync::lag::LagMonitor;
 use crate::sync::log::{SyncLog, SyncedItem};
@@ -80,7 +79,6 @@ pub(crate) struct CatalogSyncer {
     pub(crate) synced_since: Option<Now>,
     pub(crate) foreign: ForeignEntries,
     pub(crate) log: Mutex<SyncLog>,
-    pub(crate) field_mask: FieldMask,
     pub(crate) refused: Mutex<RefusedRegistrations>,
     /// The writes that the servers refused in the latest sync. Only the timer and local changes
     /// retry them.
@@ -125,10 +123,7 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
     let mut token_change = syncer.tokens.watch_agent_tokens();
     loop {
         let mut is_restored = false;
-        let mut is_upgraded = false;
-        // Each incremental sync postpones the timer, so dropped fields need their own deadline.
-        let retry_at = syncer.field_mask.retry_at();
-        let full_at = retry_at.map_or(timer.next_deadline(), |at| at.min(timer.next_deadline()));
+        let full_at = timer.next_deadline();
         let deadlines = [Some(full_at), deferred.next_deadline(), repair.next_deadline()];
         let next = deadlines.into_iter().flatten().min();
         tokio::select! {
@@ -140,7 +135,6 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
                 let _ = done.send(syncer.deregister_node(may_return, author).await);
                 break;
             }
-            () = syncer.field_mask.wait_for_higher_level() => is_upgraded = true,
             // The catalog was replaced, for example by a snapshot restore, so its data about this
             // node may be outdated. Run a full sync.
             () = restored.changed() => is_restored = true,
@@ -160,7 +154,7 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
         let generation = *syncer.generation.borrow_and_update();
         let now = syncer.clock.now();
         let due = deferred.checks_due_for_sync(now);
-        let is_full = is_restored || is_upgraded || full_at <= now;
+        let is_full = is_restored || full_at <= now;
         let extent = if is_full { SyncExtent::Full } else { SyncExtent::Incremental };
         let compared = tokio::select! {
             biased;
@@ -343,9 +337,6 @@ impl CatalogSyncer {
         if let Some(before) = &self.baseline {
             lock(&self.log).set_previous_view(&before.local);
         }
-        if extent == SyncExtent::Full {
-            self.field_mask.cancel_retry();
-        }
         let mut scope = self.select_scope(entry.as_ref(), &local, extent);
         scope.extend(SyncScope::from_checks(due));
         let mut plan = self.plan_for_scope(entry.as_ref(), &local, due, &scope);
@@ -357,7 +348,7 @@ impl CatalogSyncer {
             synced_since: self.synced_since,
             now,
         }
-        .add_graces(&mut plan, self.proposer.command_level());
+        .add_graces(&mut plan);
         self.baseline = entry.map(|entry| {
             let mut pending =
                 SyncScope::from_commands(plan.commands.iter().chain(&plan.final_commands));
@@ -401,7 +392,6 @@ impl CatalogSyncer {
             scope.mark_restarted_checks(&before.local, local);
             scope.extend(before.pending.clone());
         }
-        scope.ignored_fields = self.field_mask.ignored_fields();
         scope
     }
 

@@ -3,11 +3,9 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use lictor_base::model::check::{Check, redacted_first_line};
+use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::marker::{
-    AWAITED_CHECK_PREFIX, ENDING_MAINTENANCE_NAME, FAILED_RERUN_INFIX,
-};
+use lictor_base::model::marker::{AWAITED_CHECK_PREFIX, ENDING_MAINTENANCE_NAME};
 use lictor_base::model::name::ServiceId;
 use lictor_state::catalog::command::CheckRegistration;
 use lictor_state::catalog::state::NodeEntry;
@@ -89,8 +87,8 @@ pub(super) fn mark_retained_result(
 /// place are pending.
 pub(super) struct RemovalFilter<'a> {
     local: &'a LocalView,
-    /// One pending check of each owner, preferably one that has failed its rerun. Computed on
-    /// demand, because it takes a scan of all checks and most syncs remove none.
+    /// One pending check of each owner. Computed on demand, because it
+    /// takes a scan of all checks and most syncs remove none.
     pending: OnceCell<BTreeMap<Option<&'a ServiceId>, &'a LocalCheck>>,
 }
 
@@ -123,7 +121,6 @@ impl<'a> RemovalFilter<'a> {
                 Some(id) => Some(&entry.services.get(*id)?.id),
                 None => None,
             };
-            let has_failed = has_failed_rerun(awaited);
             let check = build_ending_maintenance(owner, awaited)?;
             let is_needed = match entry.checks.get(&check.id) {
                 Some(stored)
@@ -131,9 +128,8 @@ impl<'a> RemovalFilter<'a> {
                 {
                     false
                 }
-                Some(stored) if has_failed => !stored.reports_failed_rerun(),
                 Some(stored) => !stored.is_ending_maintenance(),
-                None => has_failed || replaces_node_maintenance,
+                None => replaces_node_maintenance,
             };
             (is_needed && !self.local.checks.contains_key(&check.id)).then_some(check)
         });
@@ -148,9 +144,8 @@ impl<'a> RemovalFilter<'a> {
 
     fn pending(&self) -> &BTreeMap<Option<&'a ServiceId>, &'a LocalCheck> {
         self.pending.get_or_init(|| {
-            let pending = || self.local.checks.values().filter(|check| check.life.is_pending());
-            let failed_last = pending().chain(pending().filter(|check| has_failed_rerun(check)));
-            failed_last.map(|check| (check.definition.service_id.as_ref(), &**check)).collect()
+            let pending = self.local.checks.values().filter(|check| check.life.is_pending());
+            pending.map(|check| (check.definition.service_id.as_ref(), &**check)).collect()
         })
     }
 }
@@ -159,17 +154,8 @@ fn build_ending_maintenance(
     owner: Option<&ServiceId>,
     awaited: &LocalCheck,
 ) -> Option<CheckRegistration> {
-    let mut notes = format!("{AWAITED_CHECK_PREFIX}`{}`", awaited.definition.id);
-    if has_failed_rerun(awaited) {
-        let output = redacted_first_line(&awaited.output);
-        notes.extend([FAILED_RERUN_INFIX, if output.is_empty() { "" } else { ": " }, &output]);
-    }
+    let notes = format!("{AWAITED_CHECK_PREFIX}`{}`", awaited.definition.id);
     CheckRegistration::for_maintenance(owner, ENDING_MAINTENANCE_NAME, notes)
-}
-
-/// Only [`super::legacy::must_stay_in_maintenance`] leads to this state.
-fn has_failed_rerun(check: &LocalCheck) -> bool {
-    check.life.phase == Phase::Returning && check.life.has_run
 }
 
 /// Returns whether the servers have registered `check` to make this agent rerun an instance's checks.

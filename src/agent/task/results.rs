@@ -11,10 +11,9 @@ use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::process::wall_time;
 use lictor_state::catalog::reply::Topic;
 
-use crate::lifecycle::{Phase, result_lifetime};
+use crate::lifecycle::result_lifetime;
 use crate::local::{self, CheckChange};
 use crate::store::PersistedCheckState;
-use crate::sync::legacy;
 use crate::sync::task::Generation;
 use crate::task::{AgentTask, FinishedRun, STATES_WRITE_DELAY};
 use crate::{alias, history};
@@ -35,19 +34,9 @@ impl AgentTask {
             let check = self.local.checks.get(&due.id).map(Arc::as_ref);
             let probed = check.zip(result.as_ref().map(|result| result.status));
             let outcome = self.tracker.finish_run(&due, probed, self.clock.now(), wall_time());
-            let (Some(check), Some(result), Some((mut life, status))) = (check, result, outcome)
-            else {
+            let (Some(check), Some(result), Some((life, status))) = (check, result, outcome) else {
                 continue;
             };
-            if (check.life.phase, life.phase) == (Phase::Returning, Phase::Starting)
-                && legacy::must_stay_in_maintenance(
-                    check,
-                    &self.local,
-                    self.proposer.command_level(),
-                )
-            {
-                life.phase = Phase::Returning;
-            }
             // Persist the time of an unchanged result too, so that it is still valid after a crash.
             self.schedule_persisting_check_states(result_lifetime(&check.definition) / 3);
             if local::set_lifecycle(&mut self.local, &due.id, life) {

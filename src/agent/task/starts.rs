@@ -7,14 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::OrdMap;
-use lictor_base::model::check::{Check, maintenance_check_ids};
+use lictor_base::model::check::Check;
 use lictor_base::model::definition::{CheckDefinition, Probe};
 use lictor_base::model::health::HealthStatus::Critical;
 use lictor_base::model::limits::OLD_RESULT_TIME;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::process::wall_time;
-use lictor_state::catalog::CommandLevel;
 use lictor_state::catalog::diff::diff_maps;
 
 use crate::lifecycle::{
@@ -57,7 +56,7 @@ impl AgentTask {
             let guards_primary = guards.contains(&definition.service_id);
             let event =
                 match states.get(id).and_then(|it| it.last_run.as_ref()).filter(|_| is_periodic) {
-                    // This is `must_hide_start` for an agent that does not know the servers yet.
+                    // The maintenance may end at any moment, and the primary then needs a new result.
                     run if is_periodic && is_away && guards_primary => {
                         if let Some(run) = run {
                             self.tracker.resume_last_result(id, run.at, run.streak);
@@ -197,7 +196,8 @@ impl AgentTask {
         let differences = diff_maps(&self.local.cluster_maintenance, &current);
         let ended = differences.filter_map(|(id, old, new)| match new {
             Some(check) => check.is_ending_maintenance().then_some(check),
-            // The servers remove a node's check themselves, and older ones also an instance's.
+            // The servers remove a node's check themselves, and that of an instance that they hand
+            // over to no agent.
             None => {
                 old.filter(|it| it.is_cluster_maintenance() && !self.local.checks.contains_key(id))
             }
@@ -236,9 +236,6 @@ impl AgentTask {
     fn start_check(&mut self, id: &CheckId, event: StartEvent, guards_primary: bool) {
         let check = self.local.checks.get(id).filter(|it| is_evaluated_by_agent(&it.definition));
         let (Some(check), now) = (check, self.clock.now()) else { return };
-        let is_hidden =
-            guards_primary && event != StartEvent::Changed && self.must_hide_start(check);
-        let event = if is_hidden { StartEvent::MaintenanceEnded } else { event };
         let life = Lifecycle::start(check, event, guards_primary, now);
         // `success_before_passing` also applies to a check that has failed during maintenance.
         let keeps_streak = event == StartEvent::MaintenanceEnded && check.status == Critical;
@@ -263,17 +260,6 @@ impl AgentTask {
         // A failover is permanent, so a check that could cause one waits for its result.
         let waits = guards_primary && event == StartEvent::Expired;
         self.old_results.push_back((now.after(OLD_RESULT_TIME), id.clone(), waits));
-    }
-
-    /// Servers up to 0.17.0 would remove the standby from DNS if a primary's check started as critical
-    /// during maintenance.
-    fn must_hide_start(&self, check: &LocalCheck) -> bool {
-        let owner = check.definition.service_id.as_ref();
-        let mut ids = maintenance_check_ids(owner);
-        self.proposer.command_level() < CommandLevel::GRACE
-            && check.definition.probe.timing().is_some()
-            && (is_in_local_maintenance(&self.local, owner)
-                || ids.any(|id| self.local.cluster_maintenance.contains_key(&*id)))
     }
 
     /// Releases the critical status of the checks that are too slow to replace their old result.

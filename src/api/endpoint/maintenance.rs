@@ -172,7 +172,8 @@ fn plan_end(
         if is_held && !has_maintenance {
             return None;
         }
-        is_held
+        // Without a kind, the command prefers the maintenance, which this has just found.
+        is_held && level >= CommandLevel::SAFEGUARDS
     };
     // The flags prevent the rollback of a server, so set them only if they have an effect.
     Some(MaintenanceEnd {

@@ -28,7 +28,7 @@ pub const NO_MAINTENANCE_REASON: &str = "but no reason was provided. This is a d
 /// Starts the notes of a check with which an agent withholds an instance.
 pub const AWAITED_CHECK_PREFIX: &str = "waiting for the result of check ";
 
-/// Follows the ID in those notes once the awaited check has run.
+/// Follows the ID in those notes if the awaited check has failed a run. Only stored checks have it.
 pub const FAILED_RERUN_INFIX: &str = ", which has failed so far";
 
 /// The notes of a replaced primary. Version 0.10.0 stored them as the reason of a maintenance.
@@ -40,7 +40,7 @@ pub const OUTRANKED_REASON: &str = "a standby has taken over from its priority (
 /// Starts the notes of a standby that may not take over yet.
 pub const AWAITED_PRIMARY_PREFIX: &str = "the primary may return until ";
 
-/// Ends those notes. Versions up to 0.15.0 recognize a failover by it.
+/// Ends those notes.
 pub const FAILOVER_NOTES_SUFFIX: &str = "(failback = false)";
 
 pub const KUBERNETES_CHECK_NAME: &str = "Kubernetes";
@@ -68,11 +68,6 @@ pub const TERMINATING_POD_OUTPUT: &str = "Kubernetes: terminating";
 
 // Sent between agents, whose protocols carry a refusal as a string.
 
-pub const OUTDATED_SERVER: &str =
-    "does not support this write: upgrade it, or remove it from the cluster";
-/// Only versions up to 0.10.0 send this.
-pub const UNREACHED_SERVER: &str = "has not been reached, so it may not support this write: start it, \
-                                or remove it from the cluster";
 pub const TOO_MANY_CONNECTIONS: &str =
     "this address has too many open connections (limits.rpc_max_conns_per_client)";
 pub const UNKNOWN_RPC_METHOD: &str = "knows no method";
@@ -89,7 +84,7 @@ pub const NO_DATACENTER_PATH: &str = "No path to datacenter";
 pub const UNKNOWN_TOKEN: &str = "ACL not found";
 pub const PERMISSION_DENIED: &str = "Permission denied";
 pub const BOOTSTRAP_DONE: &str = "ACL bootstrap no longer allowed";
-/// The body of the 404 response for a path without a route. Older agents send an empty body.
+/// The body of the 404 response for a path without a route. Consul sends an empty body.
 pub const UNKNOWN_PATH_MESSAGE: &str = "Unknown path: `lictor help http-api` lists the endpoints";
 
 #[cfg(test)]
@@ -124,15 +119,6 @@ mod tests {
         assert_eq!(UNREADY_POD_OUTPUT, "Kubernetes: not ready");
         assert_eq!(CONTAINER_STATE_INFIX, " is ");
         assert_eq!(CONTAINER_NOTES_PARTS, ["Container ", ", started at "]);
-        assert_eq!(
-            OUTDATED_SERVER,
-            "does not support this write: upgrade it, or remove it from the cluster"
-        );
-        assert_eq!(
-            UNREACHED_SERVER,
-            "has not been reached, so it may not support this write: start it, \
-                                or remove it from the cluster"
-        );
         assert_eq!(
             TOO_MANY_CONNECTIONS,
             "this address has too many open connections (limits.rpc_max_conns_per_client)"

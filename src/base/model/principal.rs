@@ -26,8 +26,6 @@ pub enum Principal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RemotePrincipal {
     Token(TokenSecret),
-    /// The aliases are the internal principals that agents before version 0.8.0 send.
-    #[serde(alias = "Agent", alias = "Services", alias = "Dns")]
     Anonymous,
 }
 

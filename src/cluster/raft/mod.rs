@@ -63,8 +63,6 @@ mod node;
 
 mod types;
 
-mod legacy;
-
 mod runtime;
 
 mod config;

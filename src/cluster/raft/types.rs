@@ -9,6 +9,7 @@ use lictor_base::model::limits::COMMAND_BYTES_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::history::Attribution;
 use lictor_base::model::time::Now;
+use lictor_state::catalog::apply::replay;
 use lictor_state::catalog::{Command, CommandLevel, Reply};
 use lictor_state::cluster::ProposeError;
 use rmp_serde::encode::write_named;
@@ -70,6 +71,8 @@ pub(in crate::raft) struct EncodedCommand {
     bytes: Bytes,
     /// The time at which the command was proposed.
     timestamp: Now,
+    /// The level that a server needs to apply the command. It is zero in some old entries.
+    level: CommandLevel,
     /// Whether this version of lictor can apply the command.
     is_supported: bool,
     changed_by: Option<Arc<Attribution>>,
@@ -79,8 +82,7 @@ pub(in crate::raft) struct EncodedCommand {
 /// Without the tag, an older server would silently ignore unknown fields.
 #[derive(Serialize)]
 struct LeveledCommand<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    min_level: Option<CommandLevel>,
+    min_level: CommandLevel,
     /// Only the history reads this, so a server may ignore it.
     #[serde(skip_serializing_if = "Option::is_none")]
     changed_by: Option<&'a Attribution>,
@@ -93,7 +95,7 @@ struct LeveledCommand<'a> {
 struct CommandHeader<'a> {
     op: &'a str,
     #[serde(default)]
-    min_level: Option<CommandLevel>,
+    min_level: CommandLevel,
     #[serde(default)]
     changed_by: Option<Arc<Attribution>>,
 }
@@ -114,19 +116,14 @@ impl EncodedCommand {
     /// Returns [`ProposeError::TooLarge`] if the encoding exceeds [`COMMAND_BYTES_MAX`].
     pub(in crate::raft) fn new(
         command: Command,
+        level: CommandLevel,
         by: Option<Attribution>,
         now: Now,
     ) -> Result<Self, ProposeError> {
         let mut bytes = Vec::with_capacity(COMMAND_BYTES_TYPICAL);
-        let min_level = Some(command.log_entry_level()).filter(|it| CommandLevel::ZONES < *it);
-        let encoded = match (min_level, by.as_ref()) {
-            (None, None) => write_named(&mut bytes, &command),
-            (_, changed_by) => write_named(
-                &mut bytes,
-                &LeveledCommand { min_level, changed_by, command: &command },
-            ),
-        };
-        if let Err(error) = encoded {
+        let leveled =
+            LeveledCommand { min_level: level, changed_by: by.as_ref(), command: &command };
+        if let Err(error) = write_named(&mut bytes, &leveled) {
             // Encoding cannot fail: commands contain only strings, numbers and lists, and writing
             // to a `Vec` always succeeds.
             unreachable!("failed to encode a command: {error}");
@@ -139,6 +136,7 @@ impl EncodedCommand {
             command: Arc::new(command),
             bytes: Bytes::from(bytes),
             timestamp: now,
+            level,
             is_supported: true,
             changed_by: by.map(Arc::new),
         })
@@ -149,11 +147,22 @@ impl EncodedCommand {
     /// # Errors
     /// Returns an error if the bytes are not a valid command.
     pub(in crate::raft) fn decode(bytes: Bytes, at: Now) -> Result<Self, rmp_serde::decode::Error> {
-        let CommandHeader { op, min_level, changed_by } = rmp_serde::from_slice(&bytes)?;
-        let is_newer = Some(CommandLevel::CURRENT) < min_level;
+        let CommandHeader { op, min_level: level, changed_by } = rmp_serde::from_slice(&bytes)?;
+        let is_newer = level > CommandLevel::CURRENT;
         let command = if is_newer { Command::Unknown } else { rmp_serde::from_slice(&bytes)? };
-        let is_supported = command != Command::Unknown || op == super::legacy::SKIPPED_OP;
-        Ok(Self { command: Arc::new(command), bytes, timestamp: at, is_supported, changed_by })
+        let is_supported = command != Command::Unknown || op == replay::SKIPPED_OP;
+        Ok(Self {
+            command: Arc::new(command),
+            bytes,
+            timestamp: at,
+            level,
+            is_supported,
+            changed_by,
+        })
+    }
+
+    pub(in crate::raft) fn level(&self) -> CommandLevel {
+        self.level
     }
 
     pub(in crate::raft) fn is_supported(&self) -> bool {

@@ -6,8 +6,7 @@ use std::time::Duration;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::{FailoverAction, MaintenanceEnd};
 use lictor_state::catalog::reply::Topic;
-use lictor_state::catalog::{Command, CommandLevel, View};
-use lictor_state::cluster::Proposer as _;
+use lictor_state::catalog::{Command, View};
 use tokio::time::sleep;
 
 use crate::clock;
@@ -21,8 +20,7 @@ impl LeaderTask for Deadlines {
     async fn run(&self, term: &LeaderTerm) {
         let mut changed = term.reader.register_waiter(vec![Topic::Maintenance, Topic::Restore]);
         loop {
-            let commands =
-                plan_due_commands(&term.reader.load(), term.raft.command_level(), clock::now());
+            let commands = plan_due_commands(&term.reader.load(), clock::now());
             for command in commands {
                 term.propose(command).await;
             }
@@ -30,14 +28,14 @@ impl LeaderTask for Deadlines {
             tokio::select! {
                 biased;
                 () = changed.changed() => {}
-                // Neither an upgrade nor a step of the wall clock wakes a waiter.
+                // A step of the wall clock wakes no waiter.
                 () = sleep(POLL_INTERVAL), if has_pending_work => {}
             }
         }
     }
 }
 
-fn plan_due_commands(view: &View, level: CommandLevel, now: Now) -> Vec<Command> {
+fn plan_due_commands(view: &View, now: Now) -> Vec<Command> {
     let expired = view.maintenance_records().filter(|it| it.until.is_some_and(|end| end <= now));
     let ends = expired.map(|record| {
         let awaits_checks = !view.instances_to_recheck(&record.target).is_empty();
@@ -53,8 +51,7 @@ fn plan_due_commands(view: &View, level: CommandLevel, now: Now) -> Vec<Command>
     let due = view.failover_records().into_iter().filter(|(_, it)| it.is_review_due(now));
     let actions = due
         .map(|(name, _)| FailoverAction::Review(name))
-        .chain(view.needs_failover_migration().then_some(FailoverAction::Migrate))
-        .filter(|_| CommandLevel::FAILOVER <= level);
+        .chain(view.needs_failover_migration().then_some(FailoverAction::Migrate));
     ends.chain(actions.map(Command::from)).collect()
 }
 

@@ -23,7 +23,7 @@ use lictor_cluster::leader::{
 };
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_state::catalog::reply::Topic;
-use lictor_state::cluster::{ClusterStatus, Proposer, RpcCall, RpcError, RpcMethod, RpcTransport};
+use lictor_state::cluster::{ClusterStatus, Proposer, RpcCall, RpcMethod, RpcTransport};
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
@@ -52,8 +52,6 @@ pub(crate) struct LivenessMonitor {
 enum ProbeResult {
     Ping(NodeName, Result<PingOutcome, GossipError>),
     Contacts(ContactAges),
-    /// A server is too old to report its callers.
-    OlderServer,
     /// The proposal of a takeover has ended.
     Proposed,
 }
@@ -210,10 +208,8 @@ impl LivenessMonitor {
     }
 
     async fn query_contacts(&self, server: SocketAddr, call: RpcCall) -> ProbeResult {
-        match self.transport.call(server, call).await.and_then(|body| decode_message(&body)) {
-            Err(RpcError::Refused(_)) => ProbeResult::OlderServer,
-            ages => ProbeResult::Contacts(ages.unwrap_or_default()),
-        }
+        let ages = self.transport.call(server, call).await.and_then(|body| decode_message(&body));
+        ProbeResult::Contacts(ages.unwrap_or_default())
     }
 
     /// Passes the results of the probes to the judge. Never returns.
@@ -234,7 +230,6 @@ impl LivenessMonitor {
                     locked_out.insert(name);
                 }
                 ProbeResult::Proposed => {}
-                ProbeResult::OlderServer => judge.record_older_server(),
                 ProbeResult::Contacts(ages) => judge.record_contacts(self.now(), &ages),
             }
         }

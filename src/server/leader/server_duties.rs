@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures_util::future::OptionFuture;
 use lictor_cluster::leader::{self, StagedRestoreReaper, TombstoneReaper};
 use lictor_cluster::raft::{RECOVERY_MARKER_FILE, RaftNode};
-use lictor_state::catalog::CommandLevel;
 use lictor_state::catalog::command::FailoverAction;
 use lictor_state::cluster::{Proposer as _, ReadConsistency};
 use lictor_state::publish::{TopicWaiter, ViewReader};
@@ -46,8 +45,7 @@ impl ServerDuties {
         let Some(marker) = marker.filter(|marker| marker.exists()) else { return };
         loop {
             if self.raft.read_barrier(ReadConsistency::Lease).await.is_ok() {
-                let is_needed = !self.reader.load().failover_records().is_empty()
-                    && CommandLevel::FAILOVER <= self.raft.command_level();
+                let is_needed = !self.reader.load().failover_records().is_empty();
                 if !is_needed
                     || propose_or_warn(&self.raft, FailoverAction::MarkUnconfirmed.into()).await
                 {

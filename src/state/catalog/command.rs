@@ -2,8 +2,7 @@
 //!
 //! Payloads are stored in the Raft log as MessagePack with field names, so no serialized name may
 //! change. A new variant, or a new field with a default, needs a new
-//! [`CommandLevel`](crate::catalog::CommandLevel). A new field of a registration also needs a row
-//! in [`fields`](crate::catalog::fields).
+//! [`CommandLevel`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,8 +27,62 @@ use lictor_base::model::uuid_text::UuidText;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::stored::{AclToken, SecretHash};
+use crate::catalog::CommandLevel;
 pub use crate::catalog::apply::Command;
 use crate::catalog::operation::TxnOperation;
+
+impl Command {
+    /// Returns whether the history of services needs the command's source.
+    #[must_use]
+    pub fn can_change_services(&self) -> bool {
+        matches!(
+            self,
+            Self::Register(_)
+                | Self::Welcome(_)
+                | Self::Deregister(_)
+                | Self::Transact(_)
+                | Self::Restore(_)
+                | Self::MachineRemove(_)
+                | Self::MaintenanceStart(_)
+                | Self::MaintenanceEnd(_)
+                | Self::Failover(_)
+        )
+    }
+
+    /// Makes the command record whether its critical checks have passed before. A server calls this
+    /// on every command that it proposes.
+    pub fn track_check_history(&mut self) {
+        let checks = self.registrations_mut().flat_map(|registration| &mut registration.checks);
+        for check in checks.filter(|check| check.status == HealthStatus::Critical) {
+            check.has_passed.get_or_insert(false);
+        }
+    }
+
+    /// Returns the command's own registration, or those of its transaction.
+    pub fn registrations(&self) -> impl Iterator<Item = &Registration> {
+        let (own, operations): (_, &[TxnOperation]) = match self {
+            Self::Register(it) | Self::Welcome(it) => (Some(&**it), &[]),
+            Self::Transact(transaction) => (None, &transaction.operations),
+            _ => (None, &[]),
+        };
+        own.into_iter().chain(operations.iter().filter_map(|operation| match operation {
+            TxnOperation::Register { registration, .. } => Some(&**registration),
+            _ => None,
+        }))
+    }
+
+    pub fn registrations_mut(&mut self) -> impl Iterator<Item = &mut Registration> {
+        let (own, operations): (_, &mut [TxnOperation]) = match self {
+            Self::Register(it) | Self::Welcome(it) => (Some(&mut **it), &mut []),
+            Self::Transact(transaction) => (None, &mut transaction.operations),
+            _ => (None, &mut []),
+        };
+        own.into_iter().chain(operations.iter_mut().filter_map(|operation| match operation {
+            TxnOperation::Register { registration, .. } => Some(&mut **registration),
+            _ => None,
+        }))
+    }
+}
 
 /// A registration, from `/v1/catalog/register` or from an agent syncing its local state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -274,17 +327,14 @@ pub struct CommitRestore {
     /// cluster. `None` selects the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace: Option<Duration>,
-    /// Whether the backup contains a priority, a locality or named ports.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_selection_fields: bool,
-    /// See [`crate::catalog::Catalog::backup_level`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub level: Option<crate::catalog::CommandLevel>,
-    /// Whether the restored checks keep `has_passed_before`. See [`Command::track_check_history`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// The backup's [`Catalog::required_level`](crate::catalog::Catalog::required_level).
+    #[serde(default)]
+    pub level: CommandLevel,
+    /// Whether the restored checks keep `has_passed_before`. Only old log entries lack this.
+    #[serde(default)]
     pub keeps_check_history: bool,
-    /// Whether the restored checks keep their [`CheckSettings`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Whether the restored checks keep their [`CheckSettings`]. Only old log entries lack this.
+    #[serde(default)]
     pub keeps_check_settings: bool,
     /// Whether the backup uses `failback = false`, and an operator must confirm its primaries.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -410,7 +460,8 @@ pub struct FailoverUpdate {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FailoverAction {
-    /// Converts the data of version 0.10.0. The other actions do so too.
+    /// Converts the data that the [old rules](crate::catalog::apply::replay) have left. The other
+    /// actions do so too.
     Migrate,
     /// Applies the deadlines of a service's record.
     Review(ServiceName),

@@ -72,7 +72,8 @@ pub(in crate::catalog) struct Takeover {
 pub(in crate::catalog) enum Grace {
     /// All instances are down. The wait begins when a standby returns.
     Outage,
-    /// A primary is about to fail only because it is being renamed, or an older agent starts it.
+    /// A primary is about to fail only because it is being renamed. Old logs also use this for a
+    /// primary that is starting.
     Startup { until: Now },
     /// Instances with a worse priority than that of the failed primary stay out of DNS.
     Waiting { until: Now, priority: Priority },
@@ -158,11 +159,11 @@ impl FailoverRecord {
 }
 
 impl Catalog {
-    /// Returns the records. Before the migration, they are derived from the data of version 0.10.0.
+    /// Returns the records. Before the migration, they are derived from the data of the old rules.
     #[must_use]
     pub fn failover_records(&self) -> FailoverRecords {
         if self.failovers.is_empty() {
-            self.convert_legacy_failovers()
+            self.convert_old_failovers()
         } else {
             self.failovers.clone()
         }

@@ -71,11 +71,7 @@ pub mod severity;
 
 pub mod timeline;
 
-pub mod fields;
-
 mod level;
-
-mod legacy;
 
 mod acl;
 

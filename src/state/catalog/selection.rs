@@ -35,7 +35,7 @@ use crate::catalog::state::{Instance, ServiceEntry};
 pub struct DnsProfile {
     pub permissions: DnsPermissions,
     pub selection: Arc<SelectionPolicy>,
-    /// `None` for a server, and for a client agent before version 0.16.0.
+    /// `None` for a server.
     pub format: Option<Arc<AnswerFormat>>,
 }
 

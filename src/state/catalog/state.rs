@@ -83,7 +83,8 @@ pub struct Catalog {
     pub(in crate::catalog) maintenance: OrdMap<MaintenanceTarget, Arc<Maintenance>>,
     /// Has an entry for each service that uses `failback = false`.
     pub(in crate::catalog) failovers: FailoverRecords,
-    /// The primaries of those services, as version 0.10.0 stores them. Empty unless `failovers` is.
+    /// The primaries of those services, as the [old rules](crate::catalog::apply::replay) store them.
+    /// Empty unless `failovers` is.
     pub(in crate::catalog) primaries: OrdMap<ServiceName, Arc<[Primary]>>,
     pub(in crate::catalog) acl: AclTables,
     pub(in crate::catalog) revocations: RevocationRecords,

@@ -17,8 +17,7 @@ pub struct DynamicZone {
     /// Total RDATA size of all records.
     pub(in crate::catalog) rdata_bytes: usize,
     /// Whether a restore emptied the zone because the backup did not contain it, and no update has
-    /// changed it since. Such a zone may be filled from its zone file again. Older lictor servers
-    /// lack this flag, so `apply` must not base a decision on it.
+    /// changed it since. Such a zone may be filled from its zone file again.
     pub is_reset: bool,
 }
 

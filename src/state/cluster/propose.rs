@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::pin::Pin;
 
-use lictor_base::model::marker::{NO_LEADER, OUTDATED_SERVER, PERMISSION_DENIED, UNREACHED_SERVER};
+use lictor_base::model::marker::{NO_LEADER, PERMISSION_DENIED};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::history::Author;
@@ -91,9 +91,8 @@ pub trait Proposer: Send + Sync + 'static {
     /// request calls this, so it must be cheap.
     fn leader_contact(&self) -> LeaderContact;
 
-    /// Returns the highest level that all servers are known to support, or
-    /// [`CommandLevel::CURRENT`] if no server has published one. It may lag behind the level that
-    /// the leader enforces.
+    /// Returns the highest level that all servers are known to support. Only a server knows their
+    /// levels, so a client agent must not propose a command above [`CommandLevel::FLOOR`].
     fn command_level(&self) -> CommandLevel {
         CommandLevel::CURRENT
     }
@@ -161,8 +160,7 @@ pub enum ProposeError {
     /// The token does not allow the request.
     #[error(transparent)]
     Unauthorized(#[from] Denial),
-    /// `Unauthorized` without its reason. Servers send this to client agents, because those before
-    /// version 0.8.0 cannot decode the other.
+    /// `Unauthorized` without its reason, as servers send it to client agents.
     #[error("{PERMISSION_DENIED}")]
     Denied,
     /// The servers refused the request, for example because a Raft membership change is not
@@ -172,8 +170,8 @@ pub enum ProposeError {
     Peers(String),
     #[error("the server is shutting down")]
     Stopping,
-    /// The leader's write rate is exceeded. Only `propose_rate_limited` gets this, so older agents need
-    /// not decode it. The message matches Consul's.
+    /// The leader's write rate is exceeded. Only `propose_rate_limited` gets this. The message
+    /// matches Consul's.
     #[error(
         "rate limit exceeded for operation that can only be performed by the leader, try again later"
     )]
@@ -181,42 +179,11 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// Builds the error for a command that the lictor version of `server` is too old to apply. It
-    /// uses `Peers` rather than a new variant, so that older agents can decode it.
+    /// Builds the error for a command that the lictor version of `server` is too old to apply.
     #[must_use]
     pub fn outdated_server(server: &NodeName) -> Self {
-        Self::Peers(format!("server `{server}` {OUTDATED_SERVER}"))
-    }
-
-    /// Returns whether the command was refused because a server's version is too old or unknown.
-    /// `Peers` also reports transient refusals, such as a stalled disk.
-    #[must_use]
-    pub fn is_unsupported_command(&self) -> bool {
-        let Self::Peers(reason) = self else { return false };
-        reason.ends_with(OUTDATED_SERVER) || reason.ends_with(UNREACHED_SERVER)
-    }
-
-    /// Returns whether the command was refused because a server is known to be too old.
-    #[must_use]
-    pub fn is_outdated_server(&self) -> bool {
-        matches!(self, Self::Peers(reason) if reason.ends_with(OUTDATED_SERVER))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_version_errors_count_as_unsupported_commands() {
-        let server = NodeName::new("n3").unwrap();
-        assert!(ProposeError::outdated_server(&server).is_unsupported_command());
-        assert!(
-            ProposeError::Peers(format!("server `n3` {UNREACHED_SERVER}")).is_unsupported_command()
-        );
-        let from_0_3_0 =
-            "server `n3` does not support this write: upgrade it, or remove it from the cluster";
-        assert!(ProposeError::Peers(from_0_3_0.to_owned()).is_unsupported_command());
-        assert!(!ProposeError::Peers("the disk is stalled".to_owned()).is_unsupported_command());
+        Self::Peers(format!(
+            "server `{server}` does not support this write: upgrade it, or remove it from the cluster"
+        ))
     }
 }

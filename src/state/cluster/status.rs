@@ -69,20 +69,17 @@ pub struct PeerReport {
     /// Whether the server rejects writes because its disk is full.
     #[serde(default)]
     pub is_disk_full: bool,
-    /// The highest version of the Raft command set that the server can apply. `None` if it is
-    /// too old to report one.
-    #[serde(default)]
-    pub level: Option<CommandLevel>,
+    /// The highest level that the server can apply.
+    pub level: CommandLevel,
     /// The levels that the other servers last reported to this server, by Raft ID. A new server
     /// learns from them the level of a server that is down.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub peer_levels: BTreeMap<u64, CommandLevel>,
-    /// `None` if the server has no cluster yet, or is older than version 0.11.0.
+    /// `None` if the server has no cluster yet.
     #[serde(default)]
     pub lineage: Option<LineageReport>,
-    /// Index of the last applied log entry. `None` if the server is older than version 0.19.0.
-    #[serde(default)]
-    pub applied: Option<u64>,
+    /// Index of the last applied log entry.
+    pub applied: u64,
     /// The number of chunks that have arrived of the snapshot that the server is receiving.
     #[serde(default)]
     pub snapshot_chunks: u64,
@@ -184,10 +181,10 @@ impl ClusterStatus {
             unchanged_for: self.unchanged_for,
             pace: 0,
             is_disk_full: self.is_disk_full,
-            level: Some(CommandLevel::CURRENT),
+            level: CommandLevel::CURRENT,
             peer_levels: BTreeMap::new(),
             lineage: None,
-            applied: Some(self.applied_index),
+            applied: self.applied_index,
             snapshot_chunks: 0,
             findings: self.findings.clone(),
         }
@@ -200,12 +197,13 @@ impl ClusterStatus {
     }
 
     /// Returns the leader's [findings](Self::findings). A follower's would be wrong if only its own
-    /// connection to another follower is broken, so they only replace those of an older version.
+    /// connection to another follower is broken.
     pub fn findings_of_leader(&self) -> impl Iterator<Item = (&RaftPeer, &AgentProblem)> {
         let reported = self.reports.iter().find(|it| Some(it.id) == self.leader);
-        let findings = match reported {
-            Some(report) if report.applied.is_some() => Some(&report.findings),
-            _ => (self.is_leader || reported.is_some()).then_some(&self.findings),
+        let findings = if self.is_leader {
+            Some(&self.findings)
+        } else {
+            reported.map(|report| &report.findings)
         };
         self.peers.iter().filter_map(move |peer| Some((peer, findings?.get(&peer.id)?)))
     }

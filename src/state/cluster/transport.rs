@@ -103,7 +103,7 @@ pub enum RpcMethod {
     Contacts = 19,
     /// Asks a server whether it reaches a target outside the cluster.
     SecondOpinion = 20,
-    // 21 and 22 are reserved. Agents of 0.15.0 call them, and tolerate the refusal.
+    // 21 and 22 are reserved. Version 0.15.0 used them.
     /// Asks the leader to save its state before a restore.
     SaveUndoFile = 23,
 }

@@ -9,7 +9,6 @@ use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus::{Critical, Passing};
 use lictor_base::model::maintenance::{Failback, RerunWait};
 use lictor_base::model::time::Now;
-use lictor_state::catalog::CommandLevel;
 use lictor_state::catalog::severity::ServicePhase;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -198,15 +197,6 @@ async fn end_of_maintenance_keeps_the_thresholds_of_a_primary() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn checks_are_rerun_if_an_older_server_ends_the_maintenance() {
-    let machine = Machine::start(web(600)).await;
-    *machine.harness.cluster.level.lock().unwrap() = CommandLevel::MAINTENANCE;
-    machine.set_probe(Critical, 1);
-    machine.cycle_maintenance(&json!({"service": "web"})).await;
-    assert_eq!(machine.observe(2).await, "+-");
-}
-
-#[tokio::test(start_paused = true)]
 async fn cluster_maintenance_does_not_wait_for_a_failed_agent() {
     let machine = Machine::start(web(600)).await;
     machine.apply(json!({"op": "register", "node": "n1", "checks": [{"id": "serfHealth", "status": "critical"}]}));
@@ -320,18 +310,15 @@ async fn check_added_to_a_primary_that_starts_after_maintenance_causes_no_failov
 }
 
 #[tokio::test(start_paused = true)]
-async fn primary_has_30_seconds_to_start_after_maintenance_which_older_servers_still_show() {
+async fn primary_has_30_seconds_to_start_after_maintenance() {
     for target in maintenance_targets() {
-        for (level, state) in [(CommandLevel::GRACE, "-"), (CommandLevel::TAKEOVER, "m")] {
-            let machine = Machine::start(primary(web(1))).await;
-            machine.set_level(level);
-            machine.set_probe(Critical, 0);
-            machine.cycle_maintenance(&target).await;
-            assert_eq!(machine.observe(29).await, state.repeat(29), "{target}");
-            assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{target}");
-            advance_time(seconds(2)).await;
-            assert!(machine.is_standby_healthy() && machine.is_primary_held(), "{target}");
-        }
+        let machine = Machine::start(primary(web(1))).await;
+        machine.set_probe(Critical, 0);
+        machine.cycle_maintenance(&target).await;
+        assert_eq!(machine.observe(29).await, "-".repeat(29), "{target}");
+        assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{target}");
+        advance_time(seconds(2)).await;
+        assert!(machine.is_standby_healthy() && machine.is_primary_held(), "{target}");
     }
 }
 
@@ -662,32 +649,6 @@ async fn each_end_of_maintenance_gives_a_primary_its_whole_time_to_start() {
                 assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{target}");
             }
         }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn older_servers_keep_the_standby_if_a_primary_restarts_or_moves_during_maintenance() {
-    for event in ["crash", "leave", "move"] {
-        let mut machine = Machine::start(primary(web(1))).await;
-        machine.set_level(CommandLevel::TAKEOVER);
-        machine.set_maintenance(&json!("web"), true).await;
-        advance_time(seconds(2)).await;
-        machine.set_probe(Critical, 0);
-        if event == "leave" {
-            machine.harness.agent.leave(true).await.unwrap();
-        }
-        if event == "move" {
-            let moved = ServiceDefinition { port: 81, ..primary(web(2)) };
-            machine.harness.agent.register_service(moved, false).await.unwrap();
-        } else {
-            // A client agent assumes the current level until a server responds.
-            machine.set_level(CommandLevel::CURRENT);
-            machine.restart_now(1, |_| ()).await;
-            machine.set_level(CommandLevel::TAKEOVER);
-            machine.set_probe(Critical, 0);
-        }
-        advance_time(seconds(20)).await;
-        assert!(machine.is_standby_healthy() && !machine.is_primary_held(), "{event}");
     }
 }
 

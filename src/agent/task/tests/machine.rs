@@ -8,8 +8,8 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus::{self, Critical};
 use lictor_base::model::maintenance::Failback;
 use lictor_base::supervise::process::SimProcess;
+use lictor_state::catalog::Command;
 use lictor_state::catalog::command::FailoverAction;
-use lictor_state::catalog::{Command, CommandLevel};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinSet;
@@ -51,7 +51,6 @@ impl Machine {
             "op": "register", "node": "n2", "machine": {"address": "10.0.0.2"},
             "service": {"id": "web", "name": "web", "priority": 9},
         }));
-        machine.apply(json!({"op": "failover", "action": "migrate"}));
         machine.leader.spawn(apply_deadlines(Arc::clone(&machine.harness.cluster)));
         machine
     }
@@ -81,20 +80,13 @@ impl Machine {
 
     pub(super) fn apply(&self, command: Value) {
         let command: Command = serde_json::from_value(command).unwrap();
-        let command =
-            command.downgrade_to_command_set_version(*self.harness.cluster.level.lock().unwrap());
-        assert!(self.harness.cluster.apply(command.unwrap()).into_result().unwrap());
+        assert!(self.harness.cluster.apply(command).into_result().unwrap());
     }
 
     /// Sets the result of the check `c`, and the duration of every run.
     pub(super) fn set_probe(&self, status: HealthStatus, delay_s: u64) {
         self.harness.prober.set_result("c", status, "");
         *self.harness.prober.delay.lock().unwrap() = seconds(delay_s);
-    }
-
-    pub(super) fn set_level(&self, level: CommandLevel) {
-        *self.harness.cluster.level.lock().unwrap() = level;
-        *self.harness.cluster.published_level.lock().unwrap() = level;
     }
 
     pub(super) async fn cycle_maintenance(&self, target: &Value) {

@@ -17,7 +17,7 @@ use lictor_base::model::check::FIRST_RUN_MAX;
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus::{Critical, Passing};
 use lictor_base::model::time::Now;
-use lictor_state::catalog::{Catalog, CommandLevel};
+use lictor_state::catalog::Catalog;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -35,7 +35,7 @@ fn all_sequences_keep_the_invariants() {
     let find_violation = |number: usize| {
         let digits = (0..depth).rev().map(|place| number / EVENTS.len().pow(place) % EVENTS.len());
         let events: Vec<Event> = digits.map(|digit| EVENTS[digit]).collect();
-        run(&events, CommandLevel::CURRENT).err().map(|it| format!("{events:?}: {it}"))
+        run(&events).err().map(|it| format!("{events:?}: {it}"))
     };
     let cores = thread::available_parallelism().unwrap().get();
     let violations: BTreeSet<String> = thread::scope(|scope| {
@@ -45,12 +45,6 @@ fn all_sequences_keep_the_invariants() {
         threads.into_iter().flat_map(|it| it.join().unwrap()).collect()
     });
     assert!(violations.is_empty(), "{} of {count}: {violations:#?}", violations.len());
-}
-
-#[test]
-fn servers_without_graces_violate_an_invariant() {
-    let result = run(&[ToggleAgentMaintenance, AddTtlCheck], CommandLevel::TAKEOVER);
-    assert_eq!(result, Err("a serving standby left DNS"));
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -72,10 +66,10 @@ enum Event {
 
 type Verdict = Result<(), &'static str>;
 
-fn run(events: &[Event], level: CommandLevel) -> Verdict {
+fn run(events: &[Event]) -> Verdict {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
     runtime.enable_time().start_paused(true).build().unwrap().block_on(async {
-        let mut site = Site::start(level).await;
+        let mut site = Site::start().await;
         for &event in events.iter().chain(&[Wait(60)]) {
             site.step(event).await?;
             if site.machine.is_primary_held() {
@@ -132,9 +126,8 @@ impl PeriodicCheck {
 }
 
 impl Site {
-    async fn start(level: CommandLevel) -> Self {
+    async fn start() -> Self {
         let machine = Machine::start(definition(80)).await;
-        machine.set_level(level);
         // The agent's own start must no longer excuse a failure.
         advance_time(FIRST_RUN_MAX).await;
         *machine.harness.cluster.versions.lock().unwrap() = Some(Vec::new());

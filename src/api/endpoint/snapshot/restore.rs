@@ -84,14 +84,8 @@ pub(crate) async fn restore_snapshot(
     // A failed upload also makes decoding fail, so report the upload error, which is the cause,
     // first.
     pumped?;
-    let ValidatedSnapshot {
-        index,
-        provenance,
-        commands,
-        has_check_settings,
-        query_warnings,
-        deleted_tokens,
-    } = decoded?;
+    let ValidatedSnapshot { index, provenance, commands, query_warnings, deleted_tokens } =
+        decoded?;
     tracing::info!(index, parts = commands.len() - 1, "restoring a snapshot");
     let started = Instant::now();
     let node = call.origin_agent_node(&api.options);
@@ -118,10 +112,6 @@ pub(crate) async fn restore_snapshot(
     lines.extend(restored_global_tokens_warning(&api));
     let failovers = api.services.reader.load().failover_records();
     lines.extend(describe_lost_failovers(failovers.keys()).map(|line| line + "\n"));
-    if has_check_settings && !api.services.reader.load().has_check_settings() {
-        let fields = "`Interval`, `Timeout` and `ExposedPort` of checks";
-        lines.push(format!("Left out: {fields}: not all servers are known to support them\n"));
-    }
     if !query_warnings.is_empty() {
         let count = query_warnings.len();
         tracing::warn!(
@@ -203,7 +193,6 @@ struct ValidatedSnapshot {
     provenance: ArchiveProvenance,
     /// The chunks of the serialized catalog, then the command that commits them.
     commands: Vec<Command>,
-    has_check_settings: bool,
     query_warnings: Vec<String>,
     /// The tokens of the snapshot that were deleted in this cluster, oldest first.
     deleted_tokens: Vec<Arc<AclToken>>,
@@ -245,13 +234,14 @@ fn decode_snapshot(
     }
     let deleted_tokens = prepare_tokens(api, &mut catalog, &description, options);
     let RestoreOptions { grace, revives_tokens, .. } = *options;
+    let can_record_source = api.services.proposer.command_level() >= CommandLevel::SAFEGUARDS;
+    let source = source.filter(|_| can_record_source);
     let commands =
         catalog.plan_restore(&options.id, RestoreSettings { grace, revives_tokens, source });
     Ok(ValidatedSnapshot {
         index: description.index,
         provenance,
         commands: commands.map_err(ArchiveError::Io).map_err(refused)?,
-        has_check_settings: catalog.has_check_settings(),
         query_warnings: catalog.describe_unusable_queries(),
         deleted_tokens,
     })

@@ -42,8 +42,6 @@ pub struct LivenessJudge {
     takeovers: TakeoverTimers,
     last_poll: Option<Now>,
     next_contact_query: Now,
-    /// Whether some server is too old to report its callers.
-    may_miss_calls: bool,
     pings_running_max: usize,
 }
 
@@ -114,7 +112,6 @@ impl LivenessJudge {
             silence: SilenceDetector::default(),
             takeovers: TakeoverTimers::default(),
             last_poll: None,
-            may_miss_calls: false,
             next_contact_query: Now::default(),
             pings_running_max: PINGS_RUNNING_DEFAULT,
         }
@@ -184,11 +181,6 @@ impl LivenessJudge {
         }
     }
 
-    /// Records that a server is too old to report its callers.
-    pub fn record_older_server(&mut self) {
-        self.may_miss_calls = true;
-    }
-
     /// Returns `true` if a total silence of the client agents has just ended.
     fn update_silence(&mut self, now: Now, nodes: &[ObservedNode]) -> bool {
         let passing = || nodes.iter().filter(|node| node.is_passing_client());
@@ -256,7 +248,7 @@ impl LivenessJudge {
         let is_in_grace = self.silence.is_total() && silence < mass_failure_grace;
         plan.is_holding_back = is_in_grace && failure + CLOSED_PORT_EXTRA_TIME <= silence;
         for (name, inquiry) in &mut self.inquiries {
-            let Some(verdict) = inquiry.decide(now, failure, self.may_miss_calls) else { continue };
+            let Some(verdict) = inquiry.decide(now, failure) else { continue };
             if verdict == NodeLiveness::Failed && is_in_grace && inquiry.node.is_passing_client() {
                 continue;
             }
@@ -309,17 +301,12 @@ impl Inquiry {
         }
     }
 
-    fn decide(
-        &mut self,
-        now: Now,
-        timeout: Duration,
-        may_miss_calls: bool,
-    ) -> Option<NodeLiveness> {
+    fn decide(&mut self, now: Now, timeout: Duration) -> Option<NodeLiveness> {
         let is_recent = |time: Option<Now>| time.is_some_and(|time| now.since(time) < timeout);
         let is_leader = self.node.role == NodeRole::Leader;
         let has_answered = is_leader || is_recent(self.answered_at);
         let has_called = is_recent(self.called_at);
-        let is_connected = is_leader || has_called || (has_answered && may_miss_calls);
+        let is_connected = is_leader || has_called;
         self.connected_since = if is_connected { self.connected_since.or(Some(now)) } else { None };
         if !self.node.is_accused() && !self.node.is_marked_failed {
             return None;

@@ -221,16 +221,14 @@ fn calls_from_a_reused_address_do_not_revive_a_failed_node() {
 
 #[test]
 fn returning_agent_must_be_able_to_replace_old_check_results() {
-    let repairs: [fn(&mut Site); 2] =
-        [|site| site.agents[0].is_calling = true, |site| site.judge.record_older_server()];
-    for repair in repairs {
-        let mut site = Site::new(5);
-        let TestAgent { node, is_calling, .. } = &mut site.agents[0];
-        (node.is_marked_failed, node.has_old_results, *is_calling) = (true, true, false);
-        assert_eq!(site.run(20_000), 1);
-        repair(&mut site);
-        assert_eq!([site.run(1_500), site.run(600)], [1, 0]);
-    }
+    let mut site = Site::new(5);
+    let node = &mut site.agents[0].node;
+    node.is_marked_failed = true;
+    node.has_old_results = true;
+    site.agents[0].is_calling = false;
+    assert_eq!(site.run(20_000), 1);
+    site.agents[0].is_calling = true;
+    assert_eq!([site.run(1_500), site.run(600)], [1, 0]);
 }
 
 #[test]

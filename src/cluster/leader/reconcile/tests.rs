@@ -10,6 +10,7 @@ use lictor_base::model::limits::RESTORED_NODE_GRACE;
 use lictor_base::model::name::{CheckId, Datacenter, NodeName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
+use lictor_state::catalog::CommandLevel;
 use lictor_state::catalog::command::{
     CheckRegistration, CommitRestore, Deregistration, DeregistrationTarget, NodeAttributes,
     Registration, StageRestorePart,
@@ -359,10 +360,9 @@ fn restore_catalog(saved: &Catalog, now: Now, grace: Option<Duration>) -> Catalo
             restore,
             parts: 1,
             grace,
-            has_selection_fields: false,
-            level: None,
-            keeps_check_history: false,
-            keeps_check_settings: false,
+            level: CommandLevel::FLOOR,
+            keeps_check_history: true,
+            keeps_check_settings: true,
             has_failovers: false,
             revives_tokens: false,
             source: None,

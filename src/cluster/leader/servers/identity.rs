@@ -40,26 +40,18 @@ impl MissingCluster {
         let mut missing = Self::default();
         for member in members {
             let tag = member.tags.cluster();
-            if matches!(tag, ClusterTag::Empty | ClusterTag::Superseded)
-                || running.contains(&tag)
-                || Some(tag) == local.map(ClusterTag::Id)
-            {
+            let ClusterTag::Id(id) = tag else { continue };
+            if running.contains(&tag) || local == Some(id) {
                 continue;
             }
-            // A failed server without a `cluster` tag runs lictor 0.1.0, so its cluster is unknown.
-            // If this server has a cluster, assume that the failed server belongs to it. If not,
-            // assume that the failed server holds the data of another cluster.
-            let is_other = tag != ClusterTag::Absent || local.is_none();
-            if member.is_server() && member.status == MemberStatus::Failed && is_other {
+            if member.is_server() && member.status == MemberStatus::Failed {
                 missing.failed_servers.push(member.name.clone());
-            } else if !member.is_server() && is_alive(member) && tag != ClusterTag::Absent {
+            } else if !member.is_server() && is_alive(member) {
                 missing.client_count += 1;
             } else {
                 continue;
             }
-            if let ClusterTag::Id(id) = tag {
-                missing.ids.insert(id);
-            }
+            missing.ids.insert(id);
         }
         let blocks_bootstrap = local.is_none() && !missing.failed_servers.is_empty();
         (blocks_bootstrap || 0 < missing.client_count).then_some(missing)

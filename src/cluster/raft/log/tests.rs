@@ -11,7 +11,9 @@ use lictor_base::model::name::KvKey;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use lictor_state::catalog::Command;
+use lictor_state::catalog::CommandLevel;
 use lictor_state::catalog::command::KvSet;
+
 use lictor_state::publish::view_channel;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -237,7 +239,9 @@ async fn replication_batch_is_limited_by_size() {
         let key = KvKey::new("a").unwrap();
         let value = vec![7_u8; RAFT_APPEND_BYTES_MAX / 3].into();
         let set = Command::KvSet(KvSet { key, value, flags: 0, cas: None });
-        let payload = EntryPayload::Normal(EncodedCommand::new(set, None, Now(7)).unwrap());
+        let payload = EntryPayload::Normal(
+            EncodedCommand::new(set, CommandLevel::FLOOR, None, Now(7)).unwrap(),
+        );
         Entry { payload, ..command_entry(index) }
     };
     log.append((0..9).map(large), IOFlushed::signal(flushed)).await.unwrap();
@@ -300,7 +304,8 @@ async fn stalled_write_completes_when_disk_recovers() {
 
 fn command_entry(index: u64) -> Entry {
     let set = KvSet { key: KvKey::new("a").unwrap(), value: "x".into(), flags: 0, cas: None };
-    let encoded = EncodedCommand::new(Command::KvSet(set), None, Now(7)).unwrap();
+    let encoded =
+        EncodedCommand::new(Command::KvSet(set), CommandLevel::FLOOR, None, Now(7)).unwrap();
     let log_id = LogId { leader_id: LeaderId { term: 3, node_id: 9 }, index };
     Entry { log_id, payload: EntryPayload::Normal(encoded) }
 }

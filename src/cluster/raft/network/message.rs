@@ -182,6 +182,8 @@ mod tests {
     use openraft::EntryPayload;
     use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse};
 
+    use lictor_state::catalog::CommandLevel;
+
     use super::*;
     use crate::raft::types::{EncodedCommand, Entry, LeaderId};
 
@@ -217,7 +219,8 @@ mod tests {
                 r#"\x84\xa7cluster\x07\xa4from\x01\xa2to\x02\xa4body\x81\xa7Counted\x83\xa4vote\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa9committed\xc3\xacvote_granted\xc3\xablast_log_id\x82\xa9leader_id\x82\xa4term\x03\xa7node_id\x01\xa5index\x04"#
             ]],
         );
-        let encoded = EncodedCommand::new(Command::Unknown, None, Now(9)).unwrap();
+        let encoded =
+            EncodedCommand::new(Command::Unknown, CommandLevel::FLOOR, None, Now(9)).unwrap();
         let entries = vec![
             Entry { log_id: log_id(5), payload: EntryPayload::Blank },
             Entry { log_id: log_id(6), payload: EntryPayload::Normal(encoded) },

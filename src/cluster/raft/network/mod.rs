@@ -19,7 +19,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 
 use lictor_base::util::lock::lock;
-use lictor_state::catalog::{Catalog, CommandLevel};
+use lictor_state::catalog::Catalog;
 use lictor_state::cluster::{RpcCall, RpcError, RpcLane, RpcMethod, RpcTransport};
 use openraft::raft::{
     AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
@@ -311,8 +311,7 @@ impl PeerConnection {
     /// fields that it does not know, and diverge.
     async fn check_can_store(&self, catalog: &Catalog) -> Result<(), RpcError> {
         let report = request_status_report(&self.network, self.target, self.append_call.1).await?;
-        // The first condition avoids a scan of the catalog.
-        if Some(CommandLevel::CURRENT) <= report.level || catalog.snapshot_level() <= report.level {
+        if report.level >= catalog.required_level() {
             return Ok(());
         }
         let reason =
@@ -402,6 +401,8 @@ mod tests {
     use lictor_base::model::limits::RAFT_APPEND_BYTES_MAX;
     use lictor_base::model::number::Revision;
     use lictor_base::model::time::Now;
+    use lictor_state::acl::stored::SecretHash;
+    use lictor_state::catalog::CommandLevel;
     use lictor_state::catalog::apply::apply;
     use lictor_state::cluster::RpcFuture;
     use serde_json::json;
@@ -409,14 +410,14 @@ mod tests {
     use super::*;
 
     /// A server that reports this level and accepts every snapshot.
-    struct FakeServer(Option<CommandLevel>);
+    struct FakeServer(CommandLevel);
 
     impl RpcTransport for FakeServer {
         fn call(&self, _: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
             let response = if call.method == RpcMethod::Progress {
                 encode(&json!({
                     "id": 2, "last_contact": Duration::ZERO, "last_log": 0, "last_log_term": 0,
-                    "is_sound": true, "level": self.0,
+                    "is_sound": true, "level": self.0, "applied": 0,
                 }))
             } else {
                 encode(&SnapshotResponse::<TypeConfig>::new(Vote::new_committed(1, 1)))
@@ -445,26 +446,23 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn snapshot_is_sent_only_to_a_server_that_can_store_it() {
-        for (field, value, level, is_sent) in [
-            ("port", json!(1), None, true),
-            ("priority", json!(2), None, false),
-            ("priority", json!(2), Some(CommandLevel::SELECTION), true),
-            ("socket_path", json!("/a"), Some(CommandLevel::SELECTION), false),
-            ("socket_path", json!("/a"), Some(CommandLevel::CURRENT), true),
+        let record =
+            json!({"op": "acl_revocations_record", "initial_secret": SecretHash::from_secret("a")});
+        let write = json!({"op": "kv_set", "key": "a", "value": [49]});
+        for (command, level, is_sent) in [
+            (&write, CommandLevel::FLOOR, true),
+            (&record, CommandLevel::FLOOR, false),
+            (&record, CommandLevel::CURRENT, true),
         ] {
-            let command = json!({
-                "op": "register", "node": "n", "machine": { "address": "192.0.2.1" },
-                "service": { "id": "db", "name": "db", field: value },
-            });
             let mut catalog = Catalog::default();
-            let _ =
-                apply(&mut catalog, Revision(1), Now(0), &serde_json::from_value(command).unwrap());
+            let command = serde_json::from_value(command.clone()).unwrap();
+            let _ = apply(&mut catalog, Revision(1), Now(0), &command);
             let snapshot = CatalogSnapshot { catalog, index_base: 0 };
             let snapshot = Snapshot { meta: openraft::SnapshotMeta::default(), snapshot };
             let mut network = PeerNetwork::new(1, Arc::default(), Arc::new(FakeServer(level)));
             let follower = network.new_client(2, &PeerNode::default()).await;
             let result = follower.send_snapshot(Vote::new_committed(1, 1), snapshot).await;
-            assert_eq!(result.is_ok(), is_sent, "{field} at {level:?}: {result:?}");
+            assert_eq!(result.is_ok(), is_sent, "{command:?} at {level:?}: {result:?}");
         }
     }
 }

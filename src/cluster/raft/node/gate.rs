@@ -106,8 +106,8 @@ impl RaftNode {
         }
     }
 
-    /// Authorizes a command before this server forwards it, because a leader before version 0.8.0
-    /// authorizes nothing.
+    /// Authorizes a command before this server forwards it. While the primary datacenter is
+    /// unreachable, the leader relies on this check for a token that only this server has cached.
     pub(super) async fn authorize_before_forwarding(
         &self,
         principal: &Principal,

@@ -1,7 +1,5 @@
-//! Keeps a command out of the Raft log if a server's version of lictor is known not to support it.
-//!
-//! The leader performs this check. The server that receives the write performs it too, because an
-//! older leader may not.
+//! Tracks the command level of each peer, so that the leader can refuse a command at which one of
+//! them would stop.
 //!
 //! A server of unknown version has no effect, because a firewall or a dead machine would otherwise
 //! disable features that are in use. If that server turns out to be older, it does not diverge: it
@@ -11,13 +9,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use lictor_base::model::name::NodeName;
 use lictor_base::util::lock::lock;
 use lictor_state::catalog::CommandLevel;
-use lictor_state::cluster::ProposeError;
 
 use crate::raft::data_dir::write_file_atomic;
-use crate::raft::types::{EncodedCommand, PeerNode, StoredMembership};
+use crate::raft::types::StoredMembership;
 
 /// The version of the command set (`CommandLevel`) that each peer last reported.
 ///
@@ -36,13 +32,16 @@ pub(super) struct PeerCommandLevels {
 }
 
 impl PeerCommandLevels {
-    /// Reads the saved versions. A missing or damaged file counts as empty.
+    /// Reads the saved versions. A missing or damaged file counts as empty. A level below the floor
+    /// dates from before an upgrade of all servers, so that peer's version is unknown.
     pub(super) fn open(data_dir: Option<PathBuf>) -> Self {
         let bytes = data_dir.as_ref().and_then(|dir| fs_err::read(dir.join(LEVELS_FILE)).ok());
         let saved = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let mut saved: BTreeMap<u64, CommandLevel> = saved.unwrap_or_default();
+        saved.retain(|_, level| *level >= CommandLevel::FLOOR);
         Self {
             queried: Mutex::default(),
-            saved: Mutex::new(saved.unwrap_or_default()),
+            saved: Mutex::new(saved),
             relayed: Mutex::default(),
             data_dir,
         }
@@ -68,13 +67,13 @@ impl PeerCommandLevels {
 
     /// Returns whether the server has been asked which version of the command set it supports,
     /// successfully or not.
-    pub(super) fn was_command_version_requested(&self, id: u64) -> bool {
+    pub(super) fn was_queried(&self, id: u64) -> bool {
         lock(&self.queried).contains_key(&id)
     }
 
     /// Records which version of the command set server `id` supports, and forgets the servers that
     /// are not in `members`. A `level` of `None` (no response) keeps the previous value.
-    pub(super) fn record_command_set_version(
+    pub(super) fn record_level(
         &self,
         id: u64,
         level: Option<CommandLevel>,
@@ -92,11 +91,12 @@ impl PeerCommandLevels {
     pub(super) fn record_relayed_levels(
         &self,
         id: u64,
-        levels: BTreeMap<u64, CommandLevel>,
+        mut levels: BTreeMap<u64, CommandLevel>,
         members: &StoredMembership,
     ) {
         let mut relayed = lock(&self.relayed);
         relayed.retain(|id, _| members.get_node(id).is_some());
+        levels.retain(|_, level| *level >= CommandLevel::FLOOR);
         relayed.insert(id, levels);
     }
 
@@ -126,32 +126,8 @@ impl PeerCommandLevels {
         unknown.len() <= known.len()
     }
 
-    /// Converts the command, if necessary, to an older form that all of `servers` can apply.
-    pub(super) fn downgrade_command_for_servers<'a>(
-        &self,
-        encoded: EncodedCommand,
-        servers: impl Iterator<Item = (&'a u64, &'a PeerNode)>,
-    ) -> Result<EncodedCommand, ProposeError> {
-        downgrade_for_oldest_server(
-            encoded,
-            servers.map(|(id, peer)| (&peer.name, self.level_of(*id))),
-        )
-    }
-}
-
-fn downgrade_for_oldest_server<'a>(
-    encoded: EncodedCommand,
-    servers: impl Iterator<Item = (&'a NodeName, Option<CommandLevel>)>,
-) -> Result<EncodedCommand, ProposeError> {
-    match servers.filter_map(|(name, level)| Some((level?, name))).min() {
-        Some((level, name)) if level < encoded.command().required_command_set_version() => {
-            let command = encoded
-                .command()
-                .downgrade_to_command_set_version(level)
-                .ok_or_else(|| ProposeError::outdated_server(name))?;
-            EncodedCommand::new(command, encoded.changed_by(), encoded.timestamp())
-        }
-        Some(_) | None => Ok(encoded),
+    pub(super) fn is_known_below(&self, id: u64, level: CommandLevel) -> bool {
+        self.level_of(id).is_some_and(|known| known < level)
     }
 }
 
@@ -159,40 +135,18 @@ const LEVELS_FILE: &str = "peer-levels";
 
 #[cfg(test)]
 mod tests {
-    use lictor_base::model::time::Now;
-    use lictor_base::model::zone_update::{UpdateReceipt, ZoneChange, ZoneRecord, ZoneUpdate};
-    use lictor_state::catalog::Command;
-
     use super::*;
 
-    fn zone_update(original_case: &[u8]) -> Command {
-        let record = ZoneRecord::new(12, 60, b"\x01a\0"[..].into(), original_case);
-        Command::ZoneUpdate(Box::new(ZoneUpdate {
-            zone: "test.".to_owned(),
-            seed: Vec::new(),
-            prerequisites: Vec::new(),
-            changes: vec![("p.test.".to_owned(), ZoneChange::Add(record))],
-            receipt: UpdateReceipt::new(1, 1, 1),
-        }))
-    }
-
-    /// Downgrades a zone update with an uppercase name, for a cluster in which `n2` is current and
-    /// `n3` has `level`.
-    fn downgrade_update(level: Option<CommandLevel>) -> Result<Command, String> {
-        let [n2, n3] = ["n2", "n3"].map(|name| NodeName::new(name).unwrap());
-        let servers = [(&n2, Some(CommandLevel::CURRENT)), (&n3, level)];
-        let downgraded = downgrade_for_oldest_server(
-            EncodedCommand::new(zone_update(b"\x01A\0"), None, Now(0)).unwrap(),
-            servers.into_iter(),
-        );
-        downgraded.map(|it| it.command().clone()).map_err(|error| error.to_string())
-    }
-
     #[test]
-    fn field_is_dropped_only_for_a_server_that_is_known_to_be_old() {
-        assert_eq!(downgrade_update(Some(CommandLevel::CURRENT)), Ok(zone_update(b"\x01A\0")));
-        assert_eq!(downgrade_update(Some(CommandLevel::ZONES)), Ok(zone_update(b"\x01a\0")));
-        assert_eq!(downgrade_update(None), Ok(zone_update(b"\x01A\0")));
+    fn saved_level_below_the_floor_is_ignored() {
+        let dir = tempfile::tempdir().unwrap();
+        fs_err::write(dir.path().join(LEVELS_FILE), r#"{"2": 7, "3": 11}"#).unwrap();
+        let levels = PeerCommandLevels::open(Some(dir.path().to_owned()));
+        let is_below = [2, 3].map(|id| {
+            levels.record_level(id, None, &StoredMembership::default());
+            levels.is_known_below(id, CommandLevel::CURRENT)
+        });
+        assert_eq!(is_below, [false, true]);
     }
 
     #[test]
@@ -200,12 +154,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let restart_and_poll = |reported| {
             let levels = PeerCommandLevels::open(Some(dir.path().to_owned()));
-            assert!(!levels.was_command_version_requested(2));
-            levels.record_command_set_version(2, reported, &StoredMembership::default());
+            assert!(!levels.was_queried(2));
+            levels.record_level(2, reported, &StoredMembership::default());
             let is_saved = levels.pending_save().map(|save| save()).is_some();
             (lock(&levels.queried)[&2], is_saved)
         };
-        let old = Some(CommandLevel::RECORD_CASE);
+        let old = Some(CommandLevel::FLOOR);
         let new = Some(CommandLevel::CURRENT);
         assert_eq!(restart_and_poll(None), (None, false));
         assert_eq!(restart_and_poll(new), (new, true));
@@ -216,15 +170,15 @@ mod tests {
 
     #[test]
     fn relayed_level_applies_only_to_a_peer_that_was_never_reached() {
-        let old = CommandLevel::RECORD_CASE;
+        let old = CommandLevel::FLOOR;
         let new = CommandLevel::CURRENT;
         let levels = PeerCommandLevels::open(None);
         let members = StoredMembership::default();
-        levels.record_command_set_version(3, None, &members);
+        levels.record_level(3, None, &members);
         assert_eq!(levels.level_of(3), None);
         levels.record_relayed_levels(2, [(3, new)].into(), &members);
         assert_eq!((levels.level_of(3), levels.direct_levels()), (Some(new), BTreeMap::new()));
-        levels.record_command_set_version(3, Some(old), &members);
+        levels.record_level(3, Some(old), &members);
         assert_eq!(levels.level_of(3), Some(old));
         assert_eq!(levels.direct_levels(), BTreeMap::from([(3, old)]));
     }
@@ -237,10 +191,10 @@ mod tests {
         assert_eq!(common_level(), CommandLevel::CURRENT);
         for (reported, expected) in [
             (None, CommandLevel::CURRENT),
-            (Some(CommandLevel::SELECTION), CommandLevel::SELECTION),
+            (Some(CommandLevel::FLOOR), CommandLevel::FLOOR),
             (Some(CommandLevel(u32::MAX)), CommandLevel::CURRENT),
         ] {
-            levels.record_command_set_version(3, reported, &members);
+            levels.record_level(3, reported, &members);
             assert_eq!(common_level(), expected);
         }
     }
@@ -248,35 +202,11 @@ mod tests {
     #[test]
     fn majority_includes_this_server() {
         let levels = PeerCommandLevels::open(None);
-        levels.record_command_set_version(
-            2,
-            Some(CommandLevel::BASE),
-            &StoredMembership::default(),
-        );
+        levels.record_level(2, Some(CommandLevel::FLOOR), &StoredMembership::default());
         for (others, expected) in
             [(&[][..], true), (&[3], false), (&[2, 3], true), (&[2, 3, 4], false)]
         {
             assert_eq!(levels.is_majority_known(others.iter().copied()), expected, "{others:?}");
         }
-    }
-
-    #[test]
-    fn selection_fields_survive_encoding() {
-        let service = serde_json::json!({
-            "id": "db", "name": "db", "priority": 0, "locality": { "region": "eu" },
-            "ports": [{ "name": "sql", "port": 1, "is_default": true }],
-        });
-        let checks = serde_json::json!([{ "id": "c", "status": "critical", "has_passed": true }]);
-        let command = serde_json::json!({ "op": "register", "node": "n", "service": service, "checks": checks });
-        let encoded =
-            EncodedCommand::new(serde_json::from_value(command).unwrap(), None, Now(0)).unwrap();
-        let decoded = EncodedCommand::decode(encoded.bytes().clone(), Now(0)).unwrap();
-        assert_eq!(decoded.command(), encoded.command());
-    }
-
-    #[test]
-    fn unsupported_command_error_names_old_server() {
-        let message = downgrade_update(Some(CommandLevel::BASE)).unwrap_err();
-        assert!(message.starts_with("server `n3` does not support this write"), "{message}");
     }
 }

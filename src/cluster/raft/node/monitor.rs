@@ -12,14 +12,13 @@ use futures_util::future::join_all;
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::spawn_blocking;
 use lictor_base::util::lock::lock;
-use lictor_state::catalog::CommandLevel;
+use lictor_state::catalog::{Command, CommandLevel};
 use lictor_state::cluster::{PeerReport, ProposeError, RpcError, RpcMethod};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::raft::config::RaftTiming;
-use crate::raft::legacy::probe_command_set_version;
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::node::levels::PeerCommandLevels;
@@ -138,34 +137,58 @@ impl PeerMonitor {
         others.map_or(local, |others| local.max(others))
     }
 
-    /// Converts the command to a form that every server of known version supports.
-    ///
-    /// # Errors
-    /// Returns [`ProposeError::Peers`], naming the oldest server, if there is no such form.
-    pub(super) async fn downgrade_command_for_peers(
+    /// Returns the level for the log entry of a new command.
+    pub(super) async fn select_level(
         &self,
         consensus: &ArcSwap<Consensus>,
-        encoded: EncodedCommand,
-    ) -> Result<EncodedCommand, ProposeError> {
+        command: &Command,
+    ) -> CommandLevel {
+        let preferred = command.preferred_level();
+        match self.find_server_below(consensus, preferred).await {
+            None => preferred,
+            Some(_) => command.required_level(),
+        }
+    }
+
+    /// Keeps a command out of the log if a server would stop at it.
+    ///
+    /// # Errors
+    /// Returns [`ProposeError::Peers`] with the name of that server.
+    pub(super) async fn ensure_all_servers_support(
+        &self,
+        consensus: &ArcSwap<Consensus>,
+        encoded: &EncodedCommand,
+    ) -> Result<(), ProposeError> {
         if !encoded.is_supported() {
             return Err(ProposeError::outdated_server(&self.name));
         }
-        if encoded.command().required_command_set_version() == CommandLevel::BASE {
-            return Ok(encoded);
+        match self.find_server_below(consensus, encoded.level()).await {
+            None => Ok(()),
+            Some(server) => Err(ProposeError::outdated_server(&server)),
+        }
+    }
+
+    /// Returns a server that is known not to support `level`.
+    async fn find_server_below(
+        &self,
+        consensus: &ArcSwap<Consensus>,
+        level: CommandLevel,
+    ) -> Option<NodeName> {
+        if level <= CommandLevel::FLOOR {
+            return None;
         }
         let members = consensus.load().metrics().membership_config;
         let others = || members.nodes().filter(|(id, _)| **id != self.network.local_id);
-        // Ask each server that the periodic poll has not queried yet, such as a newly added one,
-        // which commands it supports. Ask again while a majority is unknown, as after a cold start,
-        // because the cluster would lose its quorum if those servers stopped at the command.
+        // Ask each server that the periodic poll has not queried yet, such as a newly added one. Ask
+        // again while a majority is unknown, as after a cold start, because the cluster would lose its
+        // quorum if those servers stopped at the command.
         let voters = members.voter_ids().filter(|id| *id != self.network.local_id);
         let is_majority_known = self.levels.is_majority_known(voters);
-        let due = others().filter(|(id, _)| {
-            !is_majority_known || !self.levels.was_command_version_requested(**id)
-        });
+        let due = others().filter(|(id, _)| !is_majority_known || !self.levels.was_queried(**id));
         let due: Vec<_> = due.map(|(id, peer)| (*id, peer.address)).collect();
         join_all(due.into_iter().map(|server| self.poll_peer(consensus, server))).await;
-        self.levels.downgrade_command_for_servers(encoded, others())
+        let (_, server) = others().find(|(id, _)| self.levels.is_known_below(**id, level))?;
+        Some(server.name.clone())
     }
 
     /// Requests a server's status report, and records the round-trip time and the version of the
@@ -190,17 +213,12 @@ impl PeerMonitor {
             let round_trip = measure_round_trip(&self.network, server, response_time).await;
             self.timing.record_round_trip(server.0, round_trip);
         }
-        let level = match report.as_ref().ok() {
-            Some(PeerReport { level: None, .. }) => {
-                probe_command_set_version(&self.network, server).await
-            }
-            report => report.and_then(|report| report.level),
-        };
+        let level = report.as_ref().ok().map(|report| report.level);
         let members = consensus.load().metrics().membership_config;
         if let Ok(report) = &report {
             self.levels.record_relayed_levels(server.0, report.peer_levels.clone(), &members);
         }
-        self.levels.record_command_set_version(server.0, level, &members);
+        self.levels.record_level(server.0, level, &members);
         report
     }
 }

@@ -43,7 +43,7 @@ pub(super) struct ProgressSample<'a> {
 struct VoterProgress {
     /// The applied index, and the most chunks of a snapshot that have arrived at that index. A
     /// transfer that keeps starting over is thus no progress.
-    position: (Option<u64>, u64),
+    position: (u64, u64),
     symptom: Option<(Symptom, Instant)>,
 }
 
@@ -123,7 +123,6 @@ impl VoterProgress {
         let position = report.map(|it| (it.applied, it.snapshot_chunks));
         let progress = position.filter(|it| it.0 != self.position.0 || self.position.1 < it.1);
         self.position = progress.unwrap_or(self.position);
-        let is_behind = |applied| applied < cluster.commit_index;
         // Both ends see a broken link, and the one with the lower ID reports it.
         let is_reported_by = |other: u64, id: u64| {
             let mut reports = cluster.reports.iter();
@@ -134,7 +133,7 @@ impl VoterProgress {
             Some(report) if !report.is_sound => Some(Symptom::Unsound),
             _ if cluster.leader.is_none() => None,
             None => Some(Symptom::Silent),
-            Some(report) if progress.is_none() && report.applied.is_some_and(is_behind) => {
+            Some(report) if progress.is_none() && report.applied < cluster.commit_index => {
                 Some(Symptom::Behind)
             }
             Some(report) if cluster.leader == Some(report.id) => None,
@@ -339,7 +338,7 @@ mod tests {
         let commit_at_25 = |it: &mut State, second| {
             fail_until_20(it, second);
             it.commit(u64::from(25 <= second));
-            it.follower().applied = Some(1);
+            it.follower().applied = 1;
         };
         check(commit_at_25, &[(16, STALLED), (25, "")]);
     }
@@ -370,9 +369,7 @@ mod tests {
         check(behind(|it, second| it.last_log = second), &[(31, BEHIND)]);
         check(behind(|it, second| it.snapshot_chunks = second % 10), &[(40, BEHIND)]);
         check(behind(|it, second| it.snapshot_chunks = second / 20), &[]);
-        check(behind(|it, second| it.applied = Some(second / 20)), &[]);
-        // An older version does not report its progress.
-        check(behind(|it, _| it.applied = None), &[]);
+        check(behind(|it, second| it.applied = second / 20), &[]);
     }
 
     #[test]
@@ -380,25 +377,6 @@ mod tests {
         let finding = AgentProblem::default();
         let cause = "this server cannot reach n1, so the next election may fail";
         check(|it, _| it.follower().findings = [(1, finding.clone())].into(), &[(10, cause)]);
-    }
-
-    #[test]
-    fn follower_reports_the_full_disk_of_a_leader_of_an_older_version() {
-        let mut tracker = ProgressTracker::default();
-        let start = Instant::now();
-        let mut cluster = ClusterStatus { leader: Some(2), is_leader: false, ..healthy_cluster() };
-        cluster.reports[0] = PeerReport { id: 2, is_disk_full: true, ..PeerReport::default() };
-        let own = &cluster.build_own_status_report(1);
-        for at in [start, start + Symptom::DiskFull.time_to_report()] {
-            let writes = WriteCounts::default();
-            tracker.observe(&ProgressSample { cluster: &cluster, own, writes, at, now: Now(1) });
-        }
-        cluster.findings = tracker.problems().clone();
-        let shown = cluster.findings_of_leader().map(|(peer, it)| (peer.id, &*it.subject));
-        assert_eq!(shown.collect::<Vec<_>>(), [(2, "writes")]);
-        // A leader of this version sends its own findings, which take precedence.
-        cluster.reports[0].applied = Some(0);
-        assert_eq!(cluster.findings_of_leader().count(), 0);
     }
 
     #[test]

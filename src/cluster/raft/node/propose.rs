@@ -29,8 +29,7 @@ use crate::raft::types::{EncodedCommand, TypeConfig};
 pub(super) struct CommandRequest {
     principal: RemotePrincipal,
     /// Whether the leader must authorize the token in `principal`. It is `false` for a server's own
-    /// commands, and for all from a server before version 0.8.0, which authorizes them itself.
-    #[serde(default)]
+    /// commands.
     needs_authorization: bool,
     /// Whether the sender has resolved the token in the primary datacenter.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -76,14 +75,14 @@ impl LeaderRequest for CommandRequest {
         }
         let monitor = &node.inner.monitor;
         let consensus = &node.inner.consensus;
-        let encoded = monitor.downgrade_command_for_peers(consensus, self.command.clone()).await?;
+        monitor.ensure_all_servers_support(consensus, &self.command).await?;
         let caller = GateCaller {
             principal: &self.principal(),
             is_forwarded: !self.is_local,
             is_primary_token: self.is_primary_token,
         };
         let write = node.inner.writes.begin();
-        let result = node.reserve_capacity_and_commit(caller, &encoded).await;
+        let result = node.reserve_capacity_and_commit(caller, &self.command).await;
         write.finish(&result);
         result
     }
@@ -143,9 +142,8 @@ impl RaftNode {
             accessor: author.caller.and_then(|it| self.inner.tokens.token_accessor(&(&it).into())),
             description: String::new(),
         });
-        let encoded = EncodedCommand::new(command, by, (self.inner.clock)())?;
-        let encoded =
-            self.inner.monitor.downgrade_command_for_peers(&self.inner.consensus, encoded).await?;
+        let level = self.inner.monitor.select_level(&self.inner.consensus, &command).await;
+        let encoded = EncodedCommand::new(command, level, by, (self.inner.clock)())?;
         // Resolve the default token here, because the leader's may differ.
         let secret = self.inner.tokens.token_secret_for_principal(principal);
         let request = CommandRequest {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::time::Now;
+use lictor_state::catalog::CommandLevel;
 use lictor_state::catalog::backup::encode;
 use lictor_state::catalog::command::{CommitRestore, StageRestorePart};
 use lictor_state::catalog::{Command, Reply, View};
@@ -43,10 +44,9 @@ async fn restore(node: &RaftNode, part_count: u32) -> Revision {
         restore: "r".to_owned(),
         parts: part_count,
         grace: None,
-        has_selection_fields: false,
-        level: None,
-        keeps_check_history: false,
-        keeps_check_settings: false,
+        level: CommandLevel::FLOOR,
+        keeps_check_history: true,
+        keeps_check_settings: true,
         has_failovers: false,
         revives_tokens: false,
         source: None,

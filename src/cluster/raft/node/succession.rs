@@ -190,12 +190,7 @@ impl QuorumAge {
 }
 
 fn reported_quorum_age(report: &PeerReport) -> Duration {
-    match &report.lineage {
-        Some(lineage) => lineage.quorum_age,
-        // A server before version 0.11.0 reports only its uptime.
-        None if report.last_contact < QUORUM_GAP_MAX => report.unchanged_for,
-        None => Duration::ZERO,
-    }
+    report.lineage.as_ref().map_or(Duration::ZERO, |lineage| lineage.quorum_age)
 }
 
 /// The time without a leader after which the quorum counts as lost. It exceeds a slow election.

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use lictor_base::supervise::block_in_place;
-use lictor_state::catalog::apply::apply;
+use lictor_state::catalog::apply::apply_at_level;
 use lictor_state::catalog::reply::{Changes, Topic};
 use lictor_state::catalog::timeline::CatalogVersion;
 use lictor_state::catalog::{Catalog, Command, Reply};
@@ -116,12 +116,13 @@ impl StateMachine {
                 let now = encoded.timestamp();
                 let started = Instant::now();
                 let command = encoded.command();
+                let level = encoded.level();
                 let by = encoded.changed_by().map(|by| catalog.add_token_description(by));
                 let (reply, changes) = if matches!(command, Command::Restore(_)) {
                     free_in_background(catalog);
-                    block_in_place(|| apply(catalog, revision, now, command))
+                    block_in_place(|| apply_at_level(catalog, revision, now, command, level))
                 } else {
-                    apply(catalog, revision, now, command)
+                    apply_at_level(catalog, revision, now, command, level)
                 };
                 if let Some(names) = command.metrics() {
                     record_apply_time(names, started.elapsed());

@@ -22,6 +22,8 @@ mod autopilot;
 
 mod restore;
 
+pub mod replay;
+
 mod transaction;
 
 mod prepared_query;
@@ -67,7 +69,7 @@ use crate::catalog::command::{
 };
 use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
-use crate::catalog::state::Catalog;
+use crate::catalog::{Catalog, CommandLevel};
 
 /// Applies one command. `revision` is derived from its log position, and `now` is the time at which
 /// it was proposed.
@@ -80,11 +82,22 @@ pub fn apply(
     now: Now,
     command: &Command,
 ) -> (Reply, Changes) {
+    apply_at_level(catalog, revision, now, command, CommandLevel::CURRENT)
+}
+
+/// Like [`apply`], for a log entry that may be older than this release. See [`replay`].
+pub fn apply_at_level(
+    catalog: &mut Catalog,
+    revision: Revision,
+    now: Now,
+    command: &Command,
+    level: CommandLevel,
+) -> (Reply, Changes) {
     let before = DnsTables::from_catalog(catalog);
     let (reply, mut changes) = apply_own_effects(catalog, revision, now, command);
     // In the same step as the command, so that no `View` has an instance without its maintenance.
     maintenance::update_checks_of_changed_rows(catalog, revision, Some(command), &mut changes);
-    failover::review_changed_services(catalog, revision, &mut changes);
+    failover::review_changed_services(catalog, revision, level, &mut changes);
     if before.has_dns_visible_change(&DnsTables::from_catalog(catalog), &changes) {
         serial::advance_catalog_zone_serial(catalog);
     }
@@ -362,6 +375,9 @@ commands! {
         description: "update a failover record",
     }
 }
+
+#[cfg(test)]
+mod check_tests;
 
 #[cfg(test)]
 mod tests;

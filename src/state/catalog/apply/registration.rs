@@ -64,7 +64,7 @@ pub(super) fn deregister(
     match &deregistration.target {
         DeregistrationTarget::Node => remove_node(catalog, revision, node, changes),
         DeregistrationTarget::Service(id) => remove_service(catalog, revision, node, id, changes),
-        // An older agent keeps trying to remove such a check.
+        // The check follows its record, and would be registered again at once.
         DeregistrationTarget::Check(id) if catalog.is_required_maintenance_check(node, id) => {}
         DeregistrationTarget::Check(id) => remove_check(catalog, revision, node, id, changes),
     }

@@ -94,9 +94,8 @@ fn apply_zone_update_atomically(
     if DYNAMIC_ZONE_RECORDS_MAX < after.record_count || DYNAMIC_ZONE_BYTES_MAX < after.rdata_bytes {
         return UpdateOutcome::ZoneFull;
     }
-    // Older lictor servers ignore an update that only changes the letter case of names. So that
-    // replicas do not diverge, such an update must neither create the zone nor advance its SOA
-    // serial.
+    // An update that only changes the letter case of names neither creates the zone nor advances its
+    // SOA serial. Stored logs depend on that.
     let is_changed = names
         .iter()
         .any(|name| !is_same_ignoring_case(before.records_at(name), after.records_at(name)));

@@ -116,7 +116,7 @@ fn initial_secret_survives_a_foreign_backup_but_not_its_deletion() {
     let reloaded = backup::decode(&backup::encode(&live)).unwrap();
     assert!(tokens(&reloaded).is_empty());
     assert!(reloaded.has_initial_secret(secret(1)) && reloaded.is_token_deleted(secret(1)));
-    assert_eq!(reloaded.backup_level(), Some(CommandLevel::REVOCATIONS));
+    assert_eq!(reloaded.required_level(), CommandLevel::REVOCATIONS);
 }
 
 #[test]

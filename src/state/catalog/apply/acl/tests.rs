@@ -3,12 +3,12 @@
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 
-use crate::acl::auth_method::{AuthMethod, BindingKind, BindingRule};
-use crate::acl::stored::{AclPolicy, AclToken};
+use crate::acl::auth_method::BindingKind;
+use crate::acl::stored::AclPolicy;
 use crate::catalog::apply::apply;
 use crate::catalog::command::{AclLogin, AuthMethodDelete, Command};
 use crate::catalog::fixture::acl::{auth_method, binding_rule, numbered_uuid, token};
-use crate::catalog::{Catalog, CommandLevel, Rejection, Reply};
+use crate::catalog::{Catalog, Rejection, Reply};
 
 #[test]
 fn deleting_auth_method_deletes_its_tokens_and_rules() {
@@ -58,26 +58,6 @@ fn unknown_binding_kind_deserializes() {
 }
 
 #[test]
-fn newer_fields_need_upgraded_servers() {
-    let named = AclToken { name: "ci".to_owned(), ..token(1, 1, None) };
-    let method = AuthMethod { token_name_format: "ci".to_owned(), ..auth_method("sso") };
-    let rule = BindingRule { kind: BindingKind::Policy, ..binding_rule(numbered_uuid(1), "sso") };
-    for command in [
-        Command::AclTokenSet(Box::new(named)),
-        Command::AuthMethodSet(Box::new(method)),
-        Command::BindingRuleSet(Box::new(rule)),
-    ] {
-        assert_eq!(command.downgrade_to_command_set_version(CommandLevel::ENROLMENT), None);
-        let mut catalog = Catalog::default();
-        let setup = Command::AuthMethodSet(Box::new(auth_method("sso")));
-        apply(&mut catalog, Revision(1), Now(0), &setup);
-        assert_eq!(catalog.backup_level(), None);
-        apply(&mut catalog, Revision(2), Now(0), &command);
-        assert_eq!(catalog.backup_level(), Some(CommandLevel::EXTENDED_FIELDS));
-    }
-}
-
-#[test]
 fn stored_policy_takes_precedence_over_the_read_only_policy() {
     let builtin = AclPolicy::clone(&AclPolicy::global_read_only());
     for (policy, is_builtin) in [
@@ -88,7 +68,6 @@ fn stored_policy_takes_precedence_over_the_read_only_policy() {
         assert_eq!(policy.is_global_read_only(), is_builtin);
         let mut catalog = Catalog::default();
         let command = Command::AclPolicySet(Box::new(policy));
-        assert_eq!(command.log_entry_level(), CommandLevel::BASE);
         assert!(catalog.unstored_read_only_policy().is_some());
         apply(&mut catalog, Revision(1), Now(0), &command);
         assert_eq!(catalog.unstored_read_only_policy(), None);

@@ -6,10 +6,8 @@
 //! failure, because a crashed container and an agent that leaves both deregister their instances.
 //!
 //! When a primary's node fails, the leader delays the change of its `serfHealth` check. If only DNS
-//! ignored that check instead, older agents and HTTP clients would switch to the standby before the
+//! ignored that check instead, HTTP clients would switch to the standby before the
 //! hold exists.
-
-mod legacy;
 
 mod review;
 
@@ -21,17 +19,19 @@ use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::service::Service;
 
-use crate::catalog::apply::{maintenance, registration};
+use crate::catalog::CommandLevel;
+use crate::catalog::apply::{maintenance, registration, replay};
 use crate::catalog::command::{Deregistration, FailoverAction, FailoverUpdate};
 use crate::catalog::failover::{FailoverRecord, Grace};
 use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
 
-/// Reviews the services with `failback = false` that a command has changed.
+/// Reviews the services with `failback = false` that a log entry of `level` has changed.
 pub(super) fn review_changed_services(
     catalog: &mut Catalog,
     revision: Revision,
+    level: CommandLevel,
     changes: &mut Changes,
 ) {
     let services = changes.rows.iter().filter_map(|row| match row {
@@ -45,17 +45,19 @@ pub(super) fn review_changed_services(
         }
         _ => None,
     });
-    // Only a `FailoverUpdate` and a restore create the first record, so a record proves that
-    // every server has these rules.
-    let is_migrated = !catalog.failovers.is_empty();
-    for name in &services.collect::<BTreeSet<_>>() {
-        if is_migrated {
-            let record =
-                review::review_service(catalog, name, load(catalog, name).unwrap_or_default());
-            store(catalog, revision, name, record, changes);
-        } else {
-            legacy::hold_failed_primaries(catalog, revision, name, changes);
+    let names: BTreeSet<_> = services.collect();
+    if replay::has_old_failover_rules(catalog, level) {
+        for name in &names {
+            replay::hold_failed_primaries(catalog, revision, name, changes);
         }
+        return;
+    }
+    if !names.is_empty() {
+        replay::migrate_failovers(catalog, revision, changes);
+    }
+    for name in &names {
+        let record = review::review_service(catalog, name, load(catalog, name).unwrap_or_default());
+        store(catalog, revision, name, record, changes);
     }
 }
 
@@ -66,7 +68,7 @@ pub(super) fn update(
     FailoverUpdate { action }: &FailoverUpdate,
     changes: &mut Changes,
 ) -> Reply {
-    legacy::migrate(catalog, revision, changes);
+    replay::migrate_failovers(catalog, revision, changes);
     let now = catalog.tables.clock;
     let names: Vec<ServiceName> = match action {
         FailoverAction::Migrate => Vec::new(),
@@ -156,7 +158,7 @@ pub(super) fn release(
 pub(super) fn merge_after_restore(catalog: &mut Catalog, revision: Revision, live: &Catalog) {
     // A restore replaces every row anyway.
     let changes = &mut Changes::default();
-    legacy::migrate(catalog, revision, changes);
+    replay::migrate_failovers(catalog, revision, changes);
     let mut records = catalog.failovers.clone();
     for (name, mut record) in live.failover_records() {
         if record.decided_at.is_some()
@@ -179,7 +181,7 @@ pub(super) fn merge_after_restore(catalog: &mut Catalog, revision: Revision, liv
         };
         store(catalog, revision, name, Some(record), changes);
     }
-    review_changed_services(catalog, revision, changes);
+    review_changed_services(catalog, revision, CommandLevel::CURRENT, changes);
 }
 
 /// A record is valid only with its priorities, because an old primary is rebuilt as a standby.
@@ -198,7 +200,7 @@ fn load(catalog: &Catalog, name: &ServiceName) -> Option<FailoverRecord> {
 }
 
 /// Replaces or deletes a service's record, and updates the checks that show it.
-fn store(
+pub(super) fn store(
     catalog: &mut Catalog,
     revision: Revision,
     name: &ServiceName,

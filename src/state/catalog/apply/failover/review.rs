@@ -110,7 +110,7 @@ impl<'a> ServiceReview<'a> {
             self.record.grace = Some(Grace::Outage);
         }
         if let Some((priority, until)) = primary.zip(self.grace_end()) {
-            // A standby that serves keeps serving. Older logs have no graces, and must replay unchanged.
+            // A standby that serves keeps serving. Old logs have no graces, and must replay unchanged.
             let has_grace =
                 failed.keys().any(|key| self.find(key).and_then(Instance::grace_end).is_some());
             let serving = self.record.serving.values().map(|it| it.priority);

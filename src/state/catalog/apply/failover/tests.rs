@@ -3,10 +3,10 @@ use crate::catalog::apply::failover::merge_after_restore;
 use crate::catalog::apply::maintenance::tests::check as check_from_scratch;
 use crate::catalog::fixture::restore::next_revision;
 
-/// Runs steps in a migrated cluster, in which `a1` serves and `b2` is its standby.
+/// Runs steps in a cluster in which `a1` serves and `b2` is its standby.
 #[track_caller]
 fn check(script: &str) -> Catalog {
-    check_from_scratch(&format!("up a1; migrate; up b2; {script}"))
+    check_from_scratch(&format!("up a1; up b2; {script}"))
 }
 
 #[test]
@@ -162,8 +162,7 @@ fn restore_keeps_newer_decisions() {
     check("save; remove a1; end a1/db; up a1:3; restore; up x1 => x1; down b2 => b2 x1");
     check("down a1 => a1; up a1 => a1; save => a1; end a1/db; restore");
     check("up c3; down b2; save; up b2; down a1 => a1; restore => a1 c3; up b2 => a1");
-    check_from_scratch("save; up a1; migrate; up b2; down a1 => a1; restore; up a1 => a1");
-    check_from_scratch("up a1; up b2; save; down a1 => a1; restore => a1");
+    check_from_scratch("save; up a1; up b2; down a1 => a1; restore; up a1 => a1");
 }
 
 #[test]
@@ -178,45 +177,4 @@ fn later_release_in_another_cluster_does_not_end_a_hold() {
     assert!(!has_hold_after_restore(backup.clone()));
     backup.forget_failover_times();
     assert!(has_hold_after_restore(backup));
-}
-
-#[test]
-fn legacy_holds_migrate() {
-    check_from_scratch(
-        "up a1; up b2; remove a1; migrate; up x1 => x1; up a1 => a1 x1; end a1/db => x1",
-    );
-    check_from_scratch(
-        "up a1; up b2; down a1 => a1; start a1/db => a1; migrate => a1; end a1/db => a1; end a1/db",
-    );
-    check_from_scratch(
-        "up a1; up b2; up c3; down a1 => a1; down b2 => a1 b2; end a1/db => b2; up a1 => b2; migrate => b2",
-    );
-}
-
-mod before_the_migration {
-    use super::check_from_scratch as check;
-
-    #[test]
-    fn replaced_primary_is_held_until_an_operator_ends_that() {
-        check("up a1; up b2; down a1 => a1; up a1 => a1; end a1/db; down b2; up b2; down a1 => a1");
-        check("up a1; up b2; remove a1; up a1 => a1");
-        check("up a1; up b2; down a1 => a1; end a1/db; down a1; up a1");
-        check("up a1; up b2; up c3; down a1 => a1; down b2 => a1 b2");
-        check("up a1; up b2; down a1 => a1; start-2s a1/db => a1; up a1 => a1; expire a1/db => a1");
-    }
-
-    #[test]
-    fn standby_may_take_over_later() {
-        check("up a1; down b2; down a1; up b2 => a1");
-        check("up a1; remove a1; up b2; up a1 => a1");
-        check("up a1; up b2; start-2s a1/db => a1; down a1 => a1; expire a1/db => a1");
-    }
-
-    #[test]
-    fn primary_is_not_held_without_a_takeover() {
-        check("up a1; down b2; down a1; up a1; up b2");
-        check("up b2; down a1; down a1; up a1");
-        check("up a1; up b1; up c2; down a1; up a1; remove a1; up a1");
-        check("up a1; up b2; start a1 => a1; end a1");
-    }
 }

@@ -1,8 +1,8 @@
 //! Starts and ends the maintenance that the cluster stores, and shows it as checks.
 //!
 //! After every command, each registered node and instance with a record or a failover hold has a
-//! critical check with Consul's ID for maintenance. Every reader, including an older client agent,
-//! treats it like an agent's maintenance. While both kinds apply, the check is the agent's.
+//! critical check with Consul's ID for maintenance. Every reader treats it like an agent's
+//! maintenance. While both kinds apply, the check is the agent's.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -111,8 +111,7 @@ pub(super) fn end(
 }
 
 /// Gives the instances a maintenance check that their agents will remove, so that none returns to
-/// DNS on a result from before the end of the maintenance. An older agent removes the check at once,
-/// like any other that it has not defined.
+/// DNS on a result from before the end of the maintenance.
 fn hand_over_to_agents(
     catalog: &mut Catalog,
     revision: Revision,

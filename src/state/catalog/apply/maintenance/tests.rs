@@ -4,7 +4,7 @@ use lictor_base::model::time::Now;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::catalog::apply::apply;
+use crate::catalog::apply::apply_at_level;
 use crate::catalog::command::RestoreSettings;
 use crate::catalog::command::{Deregistration, DeregistrationTarget, FailoverAction};
 use crate::catalog::{Command, CommandLevel, backup};
@@ -15,6 +15,12 @@ use crate::catalog::{Command, CommandLevel, backup};
 /// each. `wait SECONDS` lets the leader apply deadlines, and `save` is the source of `restore`.
 #[track_caller]
 pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
+    check_at_level(CommandLevel::CURRENT, script)
+}
+
+/// Like `check`, with log entries of `level`. The step `upgrade` raises it to the current one.
+#[track_caller]
+pub(in crate::catalog::apply) fn check_at_level(mut level: CommandLevel, script: &str) -> Catalog {
     let mut catalog = Catalog::default();
     let mut saved = Catalog::default();
     let mut now = Now(0);
@@ -25,6 +31,10 @@ pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
         let commands = match text.trim() {
             "save" => {
                 saved = catalog.clone();
+                Vec::new()
+            }
+            "upgrade" => {
+                level = CommandLevel::CURRENT;
                 Vec::new()
             }
             "restore" => saved.plan_restore("r", RestoreSettings::default()).unwrap(),
@@ -39,7 +49,7 @@ pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
         };
         for command in &commands {
             let revision = Revision(catalog.tables.applied.0 + 1);
-            apply(&mut catalog, revision, now, command);
+            apply_at_level(&mut catalog, revision, now, command, level);
         }
         assert_eq!(catalog.audit(), [""; 0]);
         catalog = backup::decode(&backup::encode(&catalog)).unwrap();
@@ -49,18 +59,6 @@ pub(in crate::catalog::apply) fn check(script: &str) -> Catalog {
         });
         let held: Vec<_> = held.map(|it| it.node.name.as_str()).collect();
         assert_eq!(held.join(" "), expected.trim(), "after step {number}: {step}");
-        if !catalog.maintenance.is_empty() {
-            assert!(Some(CommandLevel::MAINTENANCE) <= catalog.backup_level());
-        }
-        let mut checks = catalog.nodes.values().flat_map(|it| it.checks.values());
-        if checks.any(|it| it.grace_end.is_some() || it.mirrors_maintenance)
-            || catalog.failovers.values().any(|it| it.startup_deadline().is_some())
-        {
-            assert_eq!(catalog.backup_level(), Some(CommandLevel::GRACE));
-        } else if !catalog.failovers.is_empty() {
-            let waiting = catalog.departed_primaries().next().map(|_| CommandLevel::TAKEOVER);
-            assert_eq!(catalog.backup_level(), waiting.or(Some(CommandLevel::FAILOVER)));
-        }
     }
     catalog
 }

@@ -9,7 +9,7 @@ use lictor_base::model::time::Now;
 
 use crate::acl::stored::SecretHash;
 use crate::catalog::apply::apply;
-use crate::catalog::command::{CommitRestore, Enrolment, JoinTokenRevoke, MachineRemove};
+use crate::catalog::command::{Enrolment, JoinTokenRevoke, MachineRemove};
 use crate::catalog::fixture::enrolment::{agent_token, authority, enrolment, join_token};
 use crate::catalog::fixture::parse_command;
 use crate::catalog::fixture::restore::{
@@ -17,7 +17,7 @@ use crate::catalog::fixture::restore::{
 };
 use crate::catalog::reply::Topic;
 use crate::catalog::row::RowKey;
-use crate::catalog::{Catalog, Command, CommandLevel, Rejection, backup};
+use crate::catalog::{Catalog, Command, Rejection, backup};
 
 #[derive(Clone, Default)]
 struct Cluster {
@@ -54,7 +54,6 @@ impl Cluster {
                 | Command::Enrol(_)
                 | Command::MachineRemove(_)
         ) {
-            assert_eq!(command.log_entry_level(), CommandLevel::ENROLMENT);
             assert!(changed.iter().all(|key| changes.rows.contains(key)), "{changed:?}");
             assert_eq!(changes.topics.contains(&Topic::Pki), !changed.is_empty());
             assert!(changed.is_empty() || reply.clone().into_result() == Ok(true));
@@ -272,21 +271,4 @@ fn cluster_without_a_ca_restores_the_saved_pki() {
     assert_eq!(cluster.catalog.pki().authority(), saved.catalog.pki().authority());
     assert_eq!((cluster.machines(), cluster.uses("t")), (vec!["s1"], Some(1)));
     assert!(cluster.has_acl_token("s1") && cluster.catalog.pki().is_revoked(&Digest::of(b"m1")));
-}
-
-#[test]
-fn restore_with_pki_is_not_sent_to_older_servers() {
-    let Command::Restore(restore) = commit_restore_command("r", 1) else { unreachable!() };
-    let restore = CommitRestore {
-        level: Cluster::new().catalog.backup_level(),
-        keeps_check_history: true,
-        keeps_check_settings: false,
-        has_failovers: false,
-        revives_tokens: false,
-        source: None,
-        ..restore
-    };
-    let command = Command::Restore(restore);
-    assert_eq!(command.required_command_set_version(), CommandLevel::ENROLMENT);
-    assert_eq!(command.downgrade_to_command_set_version(CommandLevel::SELECTION), None);
 }

@@ -13,13 +13,13 @@ use lictor_base::model::check::Check;
 use lictor_base::model::limits::RESTORE_CHUNK_BYTES;
 use lictor_base::model::number::Revision;
 
-use crate::catalog::apply::{failover, pki, zones};
+use crate::catalog::Command;
+use crate::catalog::apply::{failover, pki, replay, zones};
 use crate::catalog::backup::{BackupDecoder, BackupEncoder};
 use crate::catalog::command::{AbortRestore, CommitRestore, RestoreSettings, StageRestorePart};
 use crate::catalog::reply::{Changes, Rejection, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, StagedRestore, TableRevisions};
-use crate::catalog::{Command, CommandLevel, legacy};
 
 /// Buffers one chunk of the backup that is being restored. Chunk 0 starts a new restore and
 /// discards the chunks of any earlier one.
@@ -84,7 +84,7 @@ pub(super) fn restore(
         catalog.merge_revocation_records(&live, revision, restore.revives_tokens);
     }
     catalog.staged = None;
-    clear_unsupported_check_fields(catalog, restore);
+    reset_check_states(catalog, restore);
     catalog.tables = TableRevisions {
         applied: revision,
         clock: now,
@@ -120,30 +120,19 @@ pub(super) fn restore(
     Reply::Done(revision)
 }
 
-/// Clears the check history or the check settings if `restore` does not keep them, as an older
-/// server does when it decodes the backup. Always clears `has_result`, which the agents set again.
-fn clear_unsupported_check_fields(catalog: &mut Catalog, restore: &CommitRestore) {
+/// Clears the marks of starting and moved checks, which their agents set again.
+fn reset_check_states(catalog: &mut Catalog, restore: &CommitRestore) {
     let nodes = catalog.nodes.clone();
-    for check in nodes.values().flat_map(|entry| entry.checks.values()) {
-        let has_passed_before = check.has_passed_before && restore.keeps_check_history;
-        let settings = if restore.keeps_check_settings { check.settings.clone() } else { None };
-        if has_passed_before == check.has_passed_before
-            && settings == check.settings
-            && check.has_result.is_none()
-            && !check.awaits_new_address
-        {
-            continue;
-        }
+    for stored in nodes.values().flat_map(|entry| entry.checks.values()) {
         let check = Check {
-            settings,
-            has_passed_before,
             has_result: None,
-            retrying_since: None,
             awaits_new_address: false,
-            ..Check::clone(check)
+            ..replay::without_unsupported_fields(stored, restore)
         };
-        // Revision 0 leaves the revisions of the node and its services unchanged.
-        catalog.put_check(&Arc::new(check), Revision(0));
+        if check != **stored {
+            // Revision 0 leaves the revisions of the node and its services unchanged.
+            catalog.put_check(&Arc::new(Check { retrying_since: None, ..check }), Revision(0));
+        }
     }
 }
 
@@ -189,8 +178,7 @@ impl Catalog {
             restore: id.to_owned(),
             parts: number,
             grace,
-            has_selection_fields: legacy::has_selection_fields(self),
-            level: self.backup_level(),
+            level: self.required_level(),
             keeps_check_history: true,
             keeps_check_settings: true,
             has_failovers: !self.failover_records().is_empty(),
@@ -198,41 +186,6 @@ impl Catalog {
             source,
         }));
         Ok(commands)
-    }
-
-    /// Returns whether any check has an interval, a timeout or an exposed port.
-    #[must_use]
-    pub fn has_check_settings(&self) -> bool {
-        self.nodes.values().flat_map(|entry| entry.checks.values()).any(|it| it.settings.is_some())
-    }
-
-    /// Returns the level that servers need to restore a backup of this catalog, if it is higher
-    /// than [`CommandLevel::SELECTION`].
-    #[must_use]
-    pub fn backup_level(&self) -> Option<CommandLevel> {
-        let fields = self.nodes.values().flat_map(|entry| entry.field_levels());
-        let extended = legacy::is_extended_catalog(self).then_some(CommandLevel::EXTENDED_FIELDS);
-        let pki = (!self.pki.is_empty()).then_some(CommandLevel::ENROLMENT);
-        let maintenance = (!self.maintenance.is_empty() || !self.primaries.is_empty())
-            .then_some(CommandLevel::MAINTENANCE);
-        let failover = (!self.failovers.is_empty()
-            || self.maintenance.values().any(|it| it.is_shared))
-        .then_some(CommandLevel::FAILOVER);
-        fields
-            .chain(extended)
-            .chain(pki)
-            .chain(maintenance)
-            .chain(failover)
-            .chain(self.departed_primaries().next().map(|_| CommandLevel::TAKEOVER))
-            .chain(
-                self.failovers
-                    .values()
-                    .find_map(|it| it.startup_deadline())
-                    .map(|_| CommandLevel::GRACE),
-            )
-            .chain((self.revocations.row_count() > 0).then_some(CommandLevel::REVOCATIONS))
-            .max()
-            .filter(|level| CommandLevel::SELECTION < *level)
     }
 
     /// Appends a backup chunk to the restore in progress. Returns `None` if the chunk is out of

@@ -1,7 +1,7 @@
-//! Prevents older readers of a snapshot from answering a query for a peer's service with the local
+//! Prevents a reader of a snapshot from answering a query for a peer's service with the local
 //! service of the same name.
 //!
-//! Consul 1.8.7 and lictor 0.5.0 ignore `Peer`, `SamenessGroup`, `Namespace` and `Partition`. A
+//! Consul 1.8.7 ignores `Peer`, `SamenessGroup`, `Namespace` and `Partition`. A
 //! query with one of them is saved with a guard: a `NodeMeta` filter that no node matches.
 
 use std::sync::Arc;

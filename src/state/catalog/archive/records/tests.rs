@@ -273,7 +273,6 @@ fn queries_for_peers_are_saved_with_a_guard() {
     let service =
         |name| catalog.resolve_prepared_query(name).unwrap().unwrap().filter.service.clone();
     assert_eq!(["a", "b", "c"].map(service), ["", "", "web"]);
-    assert_eq!(catalog.backup_level(), Some(crate::catalog::CommandLevel::EXTENDED_FIELDS));
     let mut bytes = Vec::new();
     let datacenter = Datacenter::new("dc1").unwrap();
     std::io::copy(&mut state_file_reader(&catalog, &datacenter), &mut bytes).unwrap();

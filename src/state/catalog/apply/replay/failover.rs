@@ -1,8 +1,8 @@
 //! Applies the failover rules of version 0.10.0, which stores a hold as a maintenance record, and
 //! migrates their data.
 //!
-//! Replicas must not diverge, so these rules apply until the log proves that no server has that
-//! version. The leader proposes the migration as soon as it can.
+//! Version 0.19.0 still applies them to the first service with `failback = false`. The leader
+//! proposes the migration as soon as it finds such data.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use lictor_base::model::marker::HOLD_REASON;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::{Priority, Revision};
 
-use crate::catalog::apply::maintenance;
+use crate::catalog::apply::{failover, maintenance};
 use crate::catalog::failover::{FailoverRecords, ServingInstance, Takeover};
 use crate::catalog::reply::{Changes, Topic};
 use crate::catalog::row::RowKey;
@@ -24,7 +24,7 @@ impl Catalog {
             && (!self.primaries.is_empty() || self.maintenance.values().any(|it| it.is_failover))
     }
 
-    pub(in crate::catalog) fn convert_legacy_failovers(&self) -> FailoverRecords {
+    pub(in crate::catalog) fn convert_old_failovers(&self) -> FailoverRecords {
         let mut records = FailoverRecords::new();
         for (name, primaries) in &self.primaries {
             let serving = primaries.iter().cloned().map(|Primary { node, id, priority }| {
@@ -57,11 +57,15 @@ impl Catalog {
     }
 }
 
-pub(super) fn migrate(catalog: &mut Catalog, revision: Revision, changes: &mut Changes) {
+pub(in crate::catalog::apply) fn migrate_failovers(
+    catalog: &mut Catalog,
+    revision: Revision,
+    changes: &mut Changes,
+) {
     if !catalog.needs_failover_migration() {
         return;
     }
-    let records = catalog.convert_legacy_failovers();
+    let records = catalog.convert_old_failovers();
     changes
         .rows
         .extend(std::mem::take(&mut catalog.primaries).keys().cloned().map(RowKey::Primaries));
@@ -78,11 +82,11 @@ pub(super) fn migrate(catalog: &mut Catalog, revision: Revision, changes: &mut C
         changes.rows.insert(RowKey::Maintenance(hold.target.clone()));
     }
     for (name, record) in records {
-        super::store(catalog, revision, &name, Some(Arc::unwrap_or_clone(record)), changes);
+        failover::store(catalog, revision, &name, Some(Arc::unwrap_or_clone(record)), changes);
     }
 }
 
-pub(super) fn hold_failed_primaries(
+pub(in crate::catalog::apply) fn hold_failed_primaries(
     catalog: &mut Catalog,
     revision: Revision,
     name: &ServiceName,

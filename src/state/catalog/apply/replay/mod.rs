@@ -1,0 +1,43 @@
+//! Applies the log entries of earlier releases with the effects that they had then.
+//!
+//! These rules cannot become a migration at startup. A server replays old entries after a crash,
+//! rebuilds a damaged state from them, and sends them to followers, and every replica must reach the
+//! same state. The logs in `tests/formats` exercise each rule.
+//!
+//! | entry | old effect |
+//! |---|---|
+//! | any below [`CommandLevel::FAILOVER_RECORDS`], while no failover record exists | a hold is a maintenance record (`failover.rs`) |
+//! | a restore without `keeps_check_history` or `keeps_check_settings` | the checks lose those fields |
+//! | the op [`SKIPPED_OP`] | none |
+//!
+//! Other commands have optional fields, such as `MaintenanceEnd::awaits_checks`, whose absence
+//! selects the earlier effect without any further code.
+
+mod failover;
+
+use lictor_base::model::check::Check;
+
+pub(super) use self::failover::{hold_failed_primaries, migrate_failovers};
+use crate::catalog::command::CommitRestore;
+use crate::catalog::{Catalog, CommandLevel};
+
+/// Returns whether the failovers that an entry of this level causes follow the rules of 0.10.0.
+pub(super) fn has_old_failover_rules(catalog: &Catalog, level: CommandLevel) -> bool {
+    level < CommandLevel::FAILOVER_RECORDS && catalog.failovers.is_empty()
+}
+
+/// Returns `check` without the fields that the servers could not store at the time of `restore`.
+pub(super) fn without_unsupported_fields(check: &Check, restore: &CommitRestore) -> Check {
+    Check {
+        has_passed_before: check.has_passed_before && restore.keeps_check_history,
+        settings: check.settings.clone().filter(|_| restore.keeps_check_settings),
+        ..check.clone()
+    }
+}
+
+/// The op under which version 0.1.0 logged the commands of client agents that it did not recognize.
+/// Every server skipped those entries, so a server must not stop at them.
+pub const SKIPPED_OP: &str = "unknown";
+
+#[cfg(test)]
+mod tests;
