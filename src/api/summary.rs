@@ -33,8 +33,6 @@ use crate::notices::{describe_acl_differences, find_unsynced_instances, list_ser
 pub struct AgentReport {
     pub node: NodeName,
     pub report: Arc<ProblemReport>,
-    /// `false` if the agent's version does not report problems.
-    pub is_complete: bool,
 }
 
 /// The inputs of the ranking of problems, limited to what one token may read.
@@ -200,12 +198,10 @@ impl ClusterSummary {
     }
 
     fn add_reports(&mut self, reports: &[AgentReport], acl: &Authorizer) {
-        let mut older = BTreeSet::new();
-        for AgentReport { node, report, is_complete } in reports {
-            if (*is_complete && report.problems.is_empty()) || !acl.can_read_node(node) {
+        for AgentReport { node, report } in reports {
+            if report.problems.is_empty() || !acl.can_read_node(node) {
                 continue;
             }
-            older.extend((!is_complete).then_some(node));
             let mut visible = (report.problems.iter())
                 .filter(|it| it.lost_instance.is_none() && can_read_service_of(it, acl))
                 .peekable();
@@ -221,16 +217,13 @@ impl ClusterSummary {
                 self.facts.others.push(Problem::from_agent(node.as_str(), &generic));
             }
         }
-        self.overview
-            .unchecked
-            .extend(list_names(older).map(|it| format!("agents of an older version ({it})")));
     }
 }
 
 /// Returns the crashed and vanished instances that `acl` may read.
 pub(crate) fn find_lost_instances(reports: &[AgentReport], acl: &Authorizer) -> LostInstances {
     let mut lost = LostInstances::default();
-    for AgentReport { node, report, .. } in reports {
+    for AgentReport { node, report } in reports {
         for problem in &report.problems {
             if let Some((service, id)) = problem.service.as_ref().zip(problem.lost_instance.clone())
                 && let Ok(service) = ServiceName::new(service)

@@ -1,7 +1,7 @@
 //! Reads the web UI settings.
 //!
-//! An invalid value causes only a warning, because earlier lictor versions ignored these keys and
-//! existing files must keep loading.
+//! An invalid value causes only a warning, because the UI is no reason to keep DNS from
+//! starting.
 
 use std::path::PathBuf;
 

@@ -4,13 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::response::Response;
-use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::consumers::{
     Consumer, ConsumerOrigin, ConsumerRecord, ConsumerReport, LookupName, LookupProtocol,
     ReportedConsumer,
 };
-use lictor_base::model::version::has_cluster_maintenance_and_consumers;
 use lictor_state::acl::NamedResource;
 use lictor_state::catalog::View;
 
@@ -106,7 +104,7 @@ async fn list_consumers(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         let report = ConsumerReport {
             consumers: merge_visible_records(&api.services.reader.load(), &call, found.records),
             observed_seconds: found.observed.as_secs(),
-            notes: describe_gaps(&api, &call, &missing_servers, found.is_truncated),
+            notes: describe_gaps(&call, &missing_servers, found.is_truncated),
         };
         json_response_without_index(&call, &report)
     };
@@ -164,23 +162,13 @@ fn merge_visible_records(
     consumers.collect()
 }
 
-fn describe_gaps(
-    api: &Api,
-    call: &ApiCall,
-    missing_servers: &[NodeName],
-    is_truncated: bool,
-) -> Vec<String> {
+fn describe_gaps(call: &ApiCall, missing_servers: &[NodeName], is_truncated: bool) -> Vec<String> {
     let mut notes = vec!["Clients behind a shared resolver appear as that resolver.".to_owned()];
     for server in missing_servers {
         let name = if call.acl.can_read_node(server) { server.as_str() } else { "(hidden)" };
         notes.push(format!("Server {name} sent no records."));
     }
-    let has_older_agent = api.services.backend.members().iter().any(|it| {
-        it.status == MemberStatus::Alive
-            && !it.tags.build().is_some_and(has_cluster_maintenance_and_consumers)
-    });
     for (applies, note) in [
-        (has_older_agent, "Agents of an older version report no DNS queries."),
         (is_truncated, "Some records were dropped at a limit."),
         (
             !call.acl.can_read_all(NamedResource::Node),

@@ -48,7 +48,7 @@ pub(super) async fn get_drain_report(api: Api, call: ApiCall) -> Result<Response
     // configured with different TTLs, and resolvers may query any of them.
     let ttls = report.services.iter().map(|name| settings.service_ttl.lookup(name).0);
     report.ttl = ttls.fold(report.ttl, u32::max);
-    report.is_healthy = report.is_healthy.map(|is_healthy| is_healthy && !has_unstored_move);
+    report.is_healthy &= !has_unstored_move;
     json(call.pretty, &report)
 }
 
@@ -112,11 +112,7 @@ async fn build_drain_report(
             report.unavailable.insert(name.clone());
         }
     }
-    Ok(DrainReport {
-        ttl: prepared_query_ttl_max(&view, &report),
-        is_healthy: Some(is_healthy),
-        ..report
-    })
+    Ok(DrainReport { ttl: prepared_query_ttl_max(&view, &report), is_healthy, ..report })
 }
 
 fn is_serving(instance: &Instance, criteria: InstanceCriteria<'_>) -> bool {

@@ -267,7 +267,7 @@ fn parse_locality(parent: &JsonObject<'_>) -> Result<Option<Arc<Locality>>, ApiE
     let Some(object) = parent.get_object("Locality", "Locality")? else { return Ok(None) };
     let region = object.get_str("Region")?;
     let zone = object.get_str("Zone")?;
-    // A zone without a region is ignored, because versions before 0.4.0 accept it.
+    // A zone without a region is ignored, as in a service file.
     let locality = Locality::new(region, if region.is_empty() { "" } else { zone });
     map_err_to_invalid_input(locality, "Locality")
 }
@@ -440,8 +440,8 @@ fn parse_check_definition(object: &JsonObject<'_>) -> Result<ExternalCheckDefini
     })
 }
 
-/// Returns a string field, or `""` if it has another type. Used for the fields in which versions
-/// before 0.6.0 accept any value.
+/// Returns a string field, or `""` if it has another type. Used for the fields that Consul 1.8
+/// lacks, and in which it therefore accepts any value.
 fn get_str_lenient<'a>(object: &JsonObject<'a>, key: &str) -> &'a str {
     object.get_str(key).unwrap_or_default()
 }

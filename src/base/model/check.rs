@@ -114,7 +114,7 @@ impl Check {
         let looks_new = is_periodic && self.output.is_empty() && !self.has_passed();
         let time_max = match (self.has_result, self.kind.as_str()) {
             (Some(false), _) => FIRST_RUN_MAX,
-            // Older agents and external monitors do not set `has_result`, so assume that their
+            // External monitors do not set `has_result`, so assume that their
             // failures have output. That of a program often has none.
             (None, "script" | "docker") if looks_new => UNMARKED_PROGRAM_RUN_MAX,
             (None, _) if looks_new => FIRST_RUN_MAX,

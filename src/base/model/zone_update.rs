@@ -30,8 +30,7 @@ pub struct ZoneRecord {
     /// The canonical RDATA, used for comparisons.
     pub data: Bytes,
     /// The RDATA with names in the case that the client sent, if that differs from the lowercase
-    /// `data`. Older lictor servers ignore this field and must still reach the same state, so it
-    /// must not affect the result of an update, a size limit or the SOA serial.
+    /// `data`. It does not affect the result of an update, a size limit or the SOA serial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub spelling: Option<Bytes>,
 }

@@ -41,11 +41,10 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         (body, _) => body?,
     };
     output.print_text("Configuration reload triggered")?;
-    // An agent before 0.18.0 returns only the changes, and Consul an empty body.
-    let outcome = serde_json::from_slice(&body).or_else(|_| {
-        serde_json::from_slice(&body).map(|changes| ReloadOutcome { changes, warnings: Vec::new() })
-    });
-    let Ok(ReloadOutcome { changes, warnings }) = outcome else { return Ok(()) };
+    // Consul returns an empty body.
+    let Ok(ReloadOutcome { changes, warnings }) = serde_json::from_slice(&body) else {
+        return Ok(());
+    };
     print_warnings(&warnings, output);
     if !changes.iter().any(ConfigChange::is_rejection) {
         return print_changes(&changes, "No changes found.", "Applied", output);

@@ -1,7 +1,7 @@
 //! Defines the objects of `/v1/acl/*`.
 //!
 //! An update sends the whole object back, so each writable object retains its unknown fields in
-//! `rest`. Optional fields are omitted when empty, because older agents reject unknown fields.
+//! `rest`. Optional fields are omitted when empty, because Consul 1.8.7 rejects unknown fields.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

@@ -55,9 +55,7 @@ pub(crate) struct ClusterCa {
     pub(crate) certificate_ttl: String,
     pub(crate) previous_trusted_until: Option<String>,
     pub(crate) certificate: String,
-    /// Missing from the responses of servers up to 0.7.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) trusted_certificates: Option<Vec<String>>,
+    pub(crate) trusted_certificates: Vec<String>,
 }
 
 pub(crate) fn role_label(is_server: bool) -> &'static str {

@@ -1,6 +1,6 @@
 //! Defines the response types of the HTTP API, one per API object, for all commands.
 //!
-//! The types also decode responses of Consul and of older agents: unknown fields are ignored, and
+//! The types also decode responses of Consul and of the previous release: unknown fields are ignored, and
 //! Consul writes `null` for an empty list or map. `-format json` prints most types that implement
 //! `Serialize`, so their fields and the order of those fields are part of the CLI's output.
 

@@ -5,7 +5,6 @@ use lictor_base::model::report::consumers::{ConsumerReport, LookupProtocol, Repo
 use lictor_base::util::list::abbreviate_list;
 
 use crate::client::{AgentClient, ApiRequest};
-use crate::discovery::maint::explain_missing_endpoint;
 use crate::error::CliError;
 use crate::listing::ListingFlags;
 use crate::output::Output;
@@ -25,8 +24,7 @@ pub(crate) struct Flags {
 pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let client = flags.listing.open_client_rejecting_args(output)?;
     let report = client.fetch_json(&build_request(flags.service.as_deref()));
-    let report: ConsumerReport =
-        report.map_err(|error| explain_missing_endpoint(&client, error))?;
+    let report: ConsumerReport = report?;
     flags.listing.print(&report, output, |report| {
         let table = match (report.consumers.as_slice(), &flags.service) {
             ([], Some(_)) => {

@@ -8,7 +8,6 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::time::GoDuration;
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::discovery::maint::explain_missing_endpoint;
 use crate::error::CliError;
 use crate::listing::ListingFlags;
 use crate::output::Output;
@@ -94,7 +93,7 @@ fn confirm(flags: &ConfirmFlags, output: &mut Output) -> Result<(), CliError> {
     let request =
         ApiRequest::put("Error confirming the primary", format!("{PATH}/confirm"), Vec::new());
     let is_known = client.fetch_json(&request.with_param("name", Some(name.clone())));
-    if is_known.map_err(|error| explain_missing_endpoint(&client, error))? {
+    if is_known? {
         output.print_line(&format!("Confirmed the primary of {name:?}"))
     } else {
         Err(with_list_hint(format!("No service named {name:?} uses `failback = false`")))
@@ -140,7 +139,7 @@ fn release(flags: &InstanceFlags, output: &mut Output) -> Result<(), CliError> {
             .with_param("rerun-wait", Some(GoDuration(RERUN_WAIT_MAX).to_string()));
     let subject = format!("instance {id:?} on node {node:?}");
     let was_held = client.fetch_json::<bool>(&request);
-    if !was_held.map_err(|error| explain_missing_endpoint(&client, error))? {
+    if !was_held? {
         return Err(CliError::with_hint(
             format!("The {subject} has no hold"),
             "`lictor failover list` shows the role of each instance",
@@ -231,7 +230,7 @@ fn fetch_reports(
     client: &AgentClient,
     request: &ApiRequest<'_>,
 ) -> Result<Vec<FailoverReport>, CliError> {
-    client.fetch_json(request).map_err(|error| explain_missing_endpoint(client, error))
+    client.fetch_json(request)
 }
 
 fn with_list_hint(message: String) -> CliError {

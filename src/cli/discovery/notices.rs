@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::client::{AgentClient, ApiRequest};
 use crate::output::Output;
 
-/// Returns no notices if the agent is Consul or an older version, or if no server responds in time.
+/// Returns no notices if the agent is Consul, or if no server responds in time.
 pub(crate) fn fetch_notices(client: &AgentClient, service: &str) -> Vec<String> {
     let request = ApiRequest::get("", "/v1/internal/ui/notices");
     let request = request.with_param("service", Some(service.to_owned()));

@@ -94,19 +94,13 @@ fn fetch_all_pages(client: &AgentClient, flags: &Flags) -> Result<AuditReport, C
         for (name, value) in params.chain([("since", &since)]) {
             request = request.with_param(name, Some(value.clone()));
         }
-        let mut page: AuditReport = client.fetch_json(&request).map_err(explain_older_version)?;
+        let mut page: AuditReport = client.fetch_json(&request)?;
         until = page.next_until.take().map(String::from);
         pages.push(page);
         if until.is_none() {
             return Ok(AuditReport::merge(pages));
         }
     }
-}
-
-fn explain_older_version(error: CliError) -> CliError {
-    let CliError::HttpStatus { code: 404, context, .. } = &error else { return error };
-    let message = format!("{context}: this agent or its server is older than 0.19.0");
-    CliError::with_hint(message, "ask an upgraded server with -http-addr")
 }
 
 /// Merges a record into the previous one for its target, unless that differs or is much older.

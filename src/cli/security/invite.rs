@@ -89,7 +89,6 @@ fn create(client: &AgentClient, flags: &Flags, output: &mut Output) -> Result<()
         "TTL": flags.ttl,
         "Services": services,
     });
-    // Older servers reject the field.
     if let (Some(node), Some(fields)) = (&flags.replace, body.as_object_mut()) {
         fields.insert("Replace".to_owned(), node.as_str().into());
     }

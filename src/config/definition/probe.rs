@@ -403,7 +403,7 @@ pub fn probe_to_json(probe: &Probe) -> Json {
 fn with_tls_fields(mut body: Json, tls: Option<&ProbeTls>) -> Json {
     if let (Json::Object(map), Some(tls)) = (&mut body, tls) {
         map.insert("TLSSkipVerify".to_owned(), json!(tls.skip_verify));
-        // Omit the field when unset, because older agents do not recognize it.
+        // Omit the field when unset, because Consul 1.8.7 rejects it.
         if let Some(name) = &tls.server_name {
             map.insert("TLSServerName".to_owned(), json!(name));
         }

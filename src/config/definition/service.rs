@@ -247,7 +247,7 @@ fn read_socket_path(diagnostics: &mut Diagnostics, value: &ConfigValue) -> Strin
 
 /// Returns the service's port and its named ports.
 ///
-/// Definitions that version 0.3.0 accepted stay valid, unless they have two default ports: the
+/// Only two default ports are an error. The
 /// first entry is the default if none is marked, and an invalid list only provides the port.
 fn read_ports(
     diagnostics: &mut Diagnostics,
@@ -303,7 +303,6 @@ pub(crate) fn read_locality(
     let region = read::get_str(value, "region");
     let zone = read::get_str(value, "zone");
     if region.is_empty() && !zone.is_empty() {
-        // Not an error, because versions before 0.4.0 accept any locality.
         diagnostics.warn(&value.location, "`locality` is ignored: it has a zone but no region");
         return None;
     }

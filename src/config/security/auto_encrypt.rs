@@ -63,7 +63,7 @@ fn read_ip_san(diagnostics: &mut Diagnostics, block: &ConfigValue) -> Vec<IpAddr
 }
 
 /// Reports `auto_config.enabled`: such a client lacks the certificate, gossip key and token that it
-/// expects from the servers. Only validation fails, because version 0.5.0 started with the setting.
+/// expects from the servers. Only validation fails, because the agent can still answer from its files.
 pub(crate) fn report_auto_config(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,

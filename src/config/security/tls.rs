@@ -76,7 +76,6 @@ fn read_rpc_and_https_tls(
     if matches!(issuance, Issuance::AutoEncryptClient { .. })
         && ["ca_file", "ca_path"].into_iter().all(|key| rpc.get_str(key).is_empty())
     {
-        // This is not an error, because version 0.5.0 started with such a file.
         let text =
             "`auto_encrypt.tls` has no effect without `ca_file` or `ca_path`: RPC is not encrypted";
         diagnostics.warn(read::key_location(root, "auto_encrypt"), text);

@@ -13,7 +13,6 @@ use lictor_api::AgentReport;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport};
-use lictor_base::model::report::severity::describe_overdue_renewal;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::util::lock::lock;
 use lictor_state::cluster::Proposer;
@@ -57,12 +56,11 @@ impl ProblemExchange {
         tokio::join!(biased; self.track_cluster_state(), self.publish(), self.fetch_reports());
     }
 
-    /// Returns the report of each live agent that has problems or is too old to report them, and of
-    /// each agent that has lost its address.
+    /// Returns the report of each live agent that has problems, and of each agent
+    /// that has lost its address.
     pub(crate) fn reports(&self) -> Vec<AgentReport> {
         let own = Arc::new(self.own.to_report());
-        let mut reports =
-            vec![AgentReport { node: self.node.clone(), report: own, is_complete: true }];
+        let mut reports = vec![AgentReport { node: self.node.clone(), report: own }];
         let fetched = lock(&self.fetched);
         let has_lost_address =
             |it: &Member| it.tags.has_lost_address() && it.status != MemberStatus::Left;
@@ -72,16 +70,11 @@ impl ProblemExchange {
                     Arc::new(ProblemReport::new(vec![describe_lost_member(member)]))
                 }
                 _ if !self.is_other_live_member(member) => continue,
-                Some(_) if !has_report(member) => continue,
-                Some(tag) => (fetched.get(&member.name).cloned())
+                Some(tag) if has_report(member) => (fetched.get(&member.name).cloned())
                     .unwrap_or_else(|| Arc::new(ProblemReport::from_tag(tag))),
-                None => {
-                    let expiry = member.tags.overdue_certificate_expiry();
-                    Arc::new(ProblemReport::new(Vec::from_iter(expiry.map(overdue_renewal))))
-                }
+                Some(_) | None => continue,
             };
-            let is_complete = member.tags.problems().is_some();
-            reports.push(AgentReport { node: member.name.clone(), report, is_complete });
+            reports.push(AgentReport { node: member.name.clone(), report });
         }
         remove_mirrored_problems(&mut reports);
         reports
@@ -200,12 +193,6 @@ impl ProblemExchange {
 fn has_report(member: &Member) -> bool {
     member.tags.problems().is_some_and(|tag| tag != ProblemReport::EMPTY_TAG)
         || member.tags.notices().is_some()
-}
-
-/// Describes a certificate of the cluster CA that is past two thirds of its lifetime.
-pub(crate) fn overdue_renewal(expiry: &str) -> AgentProblem {
-    let next_step = "check that the agent reaches the servers' RPC port, and see its log";
-    AgentProblem::warning("certificate", &describe_overdue_renewal(expiry), next_step)
 }
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

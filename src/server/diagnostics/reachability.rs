@@ -76,7 +76,7 @@ mod tests {
             let others = others.split(' ').map(|it| (name(it), ([10, 0, 0, 1], 8301).into()));
             let problem = describe_unreachable_members(&others.collect::<Vec<_>>());
             let report = Arc::new(ProblemReport::new(Vec::from_iter(problem)));
-            AgentReport { node: name(node), report, is_complete: true }
+            AgentReport { node: name(node), report }
         });
         remove_mirrored_problems(&mut reports);
         let remaining = reports.iter().filter(|it| !it.report.problems.is_empty());

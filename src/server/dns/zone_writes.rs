@@ -118,7 +118,7 @@ pub(super) async fn commit_update(
         PrimaryError::new(rcode, error.to_string())
     };
     let Reply::Updated(outcome) = reply.map_err(rejection)? else {
-        return Err(failed("the leader runs an older version that does not support updates"));
+        return Err(failed("the leader sent an unexpected reply to the update"));
     };
     Ok(outcome)
 }

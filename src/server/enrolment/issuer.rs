@@ -228,8 +228,7 @@ impl CertificateIssuer {
         }
     }
 
-    /// Creates the CA for `auto_encrypt`. Older servers cannot store it, so the cluster can roll
-    /// back until the first client agent needs a certificate.
+    /// Creates the CA for `auto_encrypt`, once the first client agent needs a certificate.
     async fn create_missing_authority(&self) -> Result<(), CertificateError> {
         if self.reader.load().pki().authority().is_none() {
             let created = authority::create_authority(clock::now()).map_err(unavailable)?;

@@ -9,10 +9,10 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::durable;
 use lictor_base::model::cluster::enrolment::{AgentCredentials, IssuedCertificate};
-use lictor_base::model::cluster::member::Member;
 use lictor_base::model::config::tls::Issuance;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::{Principal, TokenSecret};
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::Now;
 use lictor_base::problems::ProblemSource;
 use lictor_base::supervise::{LogThrottle, TaskSupervisor};
@@ -30,7 +30,6 @@ use crate::catalog_access::{CatalogAccess, CatalogBackend};
 use crate::cluster::ClusterContext;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::MachineRejection;
-use crate::diagnostics::problems::overdue_renewal;
 use crate::enrolment::first_start::load_or_create_key;
 use crate::enrolment::{
     CertificateIssuer, CertificateRequest, REQUEST_STAGGER, RequestProof, accept_certificate,
@@ -137,7 +136,7 @@ impl CertificateRenewer {
                     Err(reason) => tracing::debug!(reason, "cannot renew the certificate"),
                 }
             }
-            self.report_expiry().await;
+            self.report_expiry();
             let is_founding = self.credentials.as_ref().is_some_and(|it| it.founding.is_some());
             tokio::select! {
                 biased;
@@ -167,8 +166,8 @@ impl CertificateRenewer {
         }
     }
 
-    /// Sets the certificate's gauges, and reports an overdue renewal. Older servers read the tag.
-    async fn report_expiry(&self) {
+    /// Sets the certificate's gauges, and reports an overdue renewal.
+    fn report_expiry(&self) {
         let (Some(AgentCredentials { certificate: Some(certificate), renew_at, .. }), Some(expiry)) =
             (&self.credentials, self.expiry)
         else {
@@ -181,10 +180,10 @@ impl CertificateRenewer {
         metrics::gauge!("lictor.certificate.lifetime").set(lifetime.as_secs_f64());
         // A renewal is due after half of the lifetime, and overdue after two thirds.
         let overdue = (renew_at.after(lifetime / 6) <= now).then(|| expiry.to_string());
-        self.catalog
-            .problems
-            .set(ProblemSource::CertificateRenewal, overdue.as_deref().map(overdue_renewal));
-        self.members.set_tags([(Member::RENEWAL_OVERDUE_TAG, overdue)]).await;
+        self.catalog.problems.set(
+            ProblemSource::CertificateRenewal,
+            overdue.as_deref().map(describe_overdue_renewal),
+        );
     }
 
     /// Returns the generation of the CA that issued this agent's certificate.
@@ -425,6 +424,13 @@ impl CertificateRenewer {
             tracing::error!(%error, "cannot store this agent's certificate and servers");
         }
     }
+}
+
+/// Describes a certificate of the cluster CA that is past two thirds of its lifetime.
+fn describe_overdue_renewal(expiry: &str) -> AgentProblem {
+    let cause = format!("certificate renewal is overdue; expiry: {expiry}");
+    let next_step = "check that the agent reaches the servers' RPC port, and see its log";
+    AgentProblem::warning("certificate", &cause, next_step)
 }
 
 /// The file with the current CA's certificate. The package saves a backup whenever it changes.

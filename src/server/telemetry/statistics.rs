@@ -47,9 +47,8 @@ impl StatsCollector<'_> {
             ("agent", self.agent_section()),
             ("build", build_info_section()),
             ("catalog", self.catalog_section()),
-            // An older CLI would count these as problems if they were in `notices`.
+            // `lictor status` counts the section `notices` as problems, and these two as harmless.
             ("config_notices", self.handle.config_notices.load().to_vec()),
-            // A CLI before 0.16.0 would take these for problems if they were under `notices`.
             ("advisories", advisories.into_iter().filter_map(|it| Some((it.0, it.1?))).collect()),
             ("consul", self.consul_section(&members)),
             ("raft", self.raft_section()),

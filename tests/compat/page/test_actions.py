@@ -1,18 +1,8 @@
-"""Actions and their confirmations, links for unusual names, and responses from older servers."""
+"""Actions and their confirmations, and links for unusual names."""
 
 from browser import ENTER, LICTOR, PageTest, address, until
 
 FAST_GOSSIP = 'gossip_lan { probe_interval = "200ms" probe_timeout = "100ms" suspicion_mult = 2 }'
-
-# Removes the fields that servers before 0.4.0 do not send.
-OLDER_SERVER = """const parse = JSON.parse;
-const added = /^(Problem.*|.*States|State|InDNS|InstancesInDNS|IsServer)$/;
-JSON.parse = text => parse(text, (key, value) => (added.test(key) && !text.includes('"Changes"') ? undefined : value));
-"""
-# Servers before 0.16.0 do not send the cause of a check.
-SERVER_WITHOUT_CAUSES = """const parse = JSON.parse;
-JSON.parse = text => parse(text, (key, value) => (key === 'Cause' && value === 'held' ? undefined : value));
-"""
 
 
 class Actions(PageTest):
@@ -117,7 +107,6 @@ class Actions(PageTest):
                      lambda: len(agent.get("catalog/maintenance")) == 1)
         self.browser.sees("Release hold", "Start maintenance")
         self.assertNotIn("End maintenance", self.browser.text())
-        self.browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=SERVER_WITHOUT_CAUSES)
         self.open("dc1/nodes/m1", "pg-1 held")
         self.open("dc1/services/pg/instances/m1/pg-1", "Release hold", "Start maintenance")
         self.confirm("Release hold", "pg will resolve to pg-1 on m1 instead of pg-2 on m1", "Yes, release",
@@ -156,10 +145,3 @@ class Compatibility(PageTest):
             self.browser.sees(f"Nodes {name} external", "1 instance")
             self.browser.run("$('[data-heading=Service] a').click()")
             self.browser.sees(f"Services {name} ", "Deregister")
-
-    def test_pages_work_without_the_fields_of_newer_servers(self):
-        self.example()
-        self.browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=OLDER_SERVER)
-        self.open("", "1 service is degraded", "degraded web 1 of 3 passing", "0 down 1 degraded 1 healthy")
-        self.open("dc1/services", "web critical 3 instances")
-        self.open("dc1/nodes", "m1 server leader alive", "4 instances")

@@ -68,7 +68,7 @@ export function instancesOf(node) {
 export const fetchMaintenance = async target => (await tryFetchJson('catalog/maintenance', target)).value ?? [];
 
 /**
- * Gives each hold's check its cause. An agent's maintenance replaces that check, and an older server sends no cause.
+ * Gives each hold's check its cause. An agent's maintenance replaces that check.
  * @param {Check[]} checks
  * @param {Target} target
  */

@@ -36,9 +36,6 @@ const sortChecks = checks => CHECK_STATES.flatMap(state => checks.filter(check =
 
 export const worstOf = checks => (checks.length > 0 ? stateOfCheck(sortChecks(checks)[0]) : 'passing');
 
-/** The fallback for list rows from older servers, which only have check counts. */
-export const stateOfCounts = row => (row.ChecksCritical ? 'critical' : row.ChecksWarning ? 'warning' : 'passing');
-
 /** Returns the first line of the output of the worst check, unless that check passes. */
 export function failureOf(checks) {
   const [check] = sortChecks(checks);

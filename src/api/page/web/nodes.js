@@ -6,7 +6,7 @@ import { tryFetchJson, watch } from './api.js';
 import { instancesOf, markHolds, nodeStateOf, sourceOf, watchNode } from './catalog.js';
 import { leaderMark, versionOf } from './cluster.js';
 import { h, show } from './dom.js';
-import { STATES, badge, bar, checkList, inDnsText, stateOfCounts, worstOf } from './health.js';
+import { STATES, badge, bar, checkList, inDnsText, worstOf } from './health.js';
 import { list } from './list.js';
 import { card, chips, command, count, elapsed, emptyState, facts, heading, hostAndPort } from './parts.js';
 import { link, localityOf, main, pairs, title } from './parts.js';
@@ -18,7 +18,7 @@ export function nodes() {
   title('Nodes');
   command('catalog nodes');
   main.append(heading('Nodes'));
-  const stateOf = row => row.State ?? MEMBER_STATES[row.member?.Status] ?? stateOfCounts(row);
+  const stateOf = row => row.State;
   const fill = list({
     nouns: ['node'],
     columns: {
@@ -147,6 +147,4 @@ function nodeSummary(found, parent) {
   ];
 }
 
-/** Serf's member statuses, for rows from older servers. */
-const MEMBER_STATES = { 1: 'alive', 4: 'failed' };
 const MEMBERS_TTL_MS = 10_000;

@@ -6,7 +6,7 @@ import { serverCounts, toleranceTile } from './cluster.js';
 import { h, show } from './dom.js';
 import { badge, bar, toneOf } from './health.js';
 import { card, command, count, emptyState, heading, main, number, p, prose, title } from './parts.js';
-import { flappingChecks, fromUrgent, mergeFlapping, problemList } from './problems.js';
+import { mergeFlapping, problemList } from './problems.js';
 import { historyLoader, timeline } from './timeline.js';
 import { token } from './token.js';
 import { trafficTile } from './traffic.js';
@@ -17,23 +17,19 @@ export function overview() {
   const history = h('div', { 'data-polled': '' });
   const tiles = h('div', { class: 'tiles', hidden: true }, totals, !isRemote && trafficTile());
   main.append(top, tiles, body, history);
-  let current;
-  let flapping = [];
 
-  function render() {
-    const { found, meta, cluster, self } = current;
-    const ranked = found.Problems ?? fromUrgent(found.Urgent);
-    const omitted = (found.ProblemCount ?? found.Services.Failing + found.Nodes.Failing) - ranked.length;
-    const problems = mergeFlapping([...ranked, ...(found.Unchecked ? [] : flapping)]);
+  function render({ found, meta, cluster, self }) {
+    const ranked = found.Problems;
+    const omitted = found.ProblemCount - ranked.length;
+    const problems = mergeFlapping(ranked);
     if (!meta.hasLeader && !ranked.some(({ Kind }) => Kind === 'no_leader')) problems.push({ Kind: 'no_leader' });
     const failures = problems.filter(({ Kind, flaps }) => flaps || Kind !== 'maintenance');
     title(meta.hasLeader ? 'Overview' : 'No leader', failures.length + omitted);
     const [state, text] = headline(found, failures, meta, cluster.value);
     show(top, heading(h('span', { class: `icon ${toneOf(state)}` }, text), { summary: summary(found, meta, self) }));
-    show(totals, servicesTile(found, ranked), nodesTile(found), toleranceTile(cluster.value));
+    show(totals, servicesTile(found), nodesTile(found), toleranceTile(cluster.value));
     tiles.hidden = false;
-    const unchecked = found.Unchecked ?? [OLDER_SERVER];
-    const note = unchecked.length > 0 && `Not checked: ${unchecked.join('; ')}.`;
+    const note = found.Unchecked.length > 0 && `Not checked: ${found.Unchecked.join('; ')}.`;
     const empty = found.Nodes.Total === 0 ? 'Problems cannot be checked' : note ? 'No problems visible' : 'No problems found';
     show(
       body,
@@ -54,17 +50,12 @@ export function overview() {
     );
   }
 
-  const refreshHistory = historyLoader(value => {
-    flapping = flappingChecks(value);
-    show(history, card('Recent changes', timeline(value)));
-    if (current) render();
-  });
+  const refreshHistory = historyLoader(value => show(history, card('Recent changes', timeline(value))));
   watch('internal/ui/overview', {}, async (found, meta) => {
     refreshHistory(meta);
-    if (!found) return show(body, p('The servers run an older version that does not support the overview.'));
+    if (!found) return show(body, p('The overview is not available.'));
     const [cluster, self] = await Promise.all([tryFetchJson('operator/autopilot/state'), fetchSelf()]);
-    current = { found, meta, cluster, self };
-    render();
+    render({ found, meta, cluster, self });
   });
 }
 
@@ -73,9 +64,9 @@ function headline(found, failures, { hasLeader, isFiltered }, cluster) {
   if (!hasLeader) return ['critical', 'The cluster has no leader'];
   const total = kind => failures.filter(({ Kind }) => Kind === kind).length;
   if (total('duplicate_cluster') > 0) return ['critical', 'The cluster may be a duplicate'];
-  const down = found.ServiceStates?.Down ?? total('down');
-  const failed = Math.max(found.NodeStates?.Failed ?? 0, total('failed_node'));
-  const degraded = found.ServiceStates?.Degraded ?? total('degraded');
+  const down = found.ServiceStates.Down;
+  const failed = Math.max(found.NodeStates.Failed, total('failed_node'));
+  const degraded = found.ServiceStates.Degraded;
   const outages = [
     down > 0 && `${count(down, 'service is', 'services are')} down`,
     failed > 0 && `${count(failed, 'node has', 'nodes have')} failed`,
@@ -89,7 +80,7 @@ function headline(found, failures, { hasLeader, isFiltered }, cluster) {
   if (isFiltered && found.Nodes.Total === 0)
     return ['unknown', token() ? 'Your token cannot read the cluster status' : 'Log in to see the cluster status'];
   if (found.Nodes.Total === 0) return ['unknown', 'The cluster status is unknown'];
-  if (isFiltered || found.Unchecked?.length > 0) return ['healthy', 'Everything visible to you is healthy'];
+  if (isFiltered || found.Unchecked.length > 0) return ['healthy', 'Everything visible to you is healthy'];
   return ['healthy', cluster ? 'Everything is healthy' : 'Services and nodes are healthy'];
 }
 
@@ -120,22 +111,14 @@ function tile(section, caption, figures, counts, note) {
   );
 }
 
-function servicesTile({ ServiceStates: states, Services }, problems) {
-  const total = kind => problems.filter(({ Kind, Service }) => Service && Kind === kind).length;
-  const { Down: down = total('down'), Degraded: degraded = total('degraded') } = states ?? {};
-  const { Warning: warning = total('warning'), Maintenance: maintenance = total('maintenance') } = states ?? {};
-  const healthy = states?.Healthy ?? Services.Total - Services.Failing;
-  // Rows from older servers only have check statuses to filter by.
-  const figures = Object.entries({ down, degraded, healthy }).map(([state, value]) =>
-    figure('services', state, value, states ? state : state === 'healthy' ? 'passing' : 'critical'),
-  );
+function servicesTile({ ServiceStates: states }) {
+  const { Down: down, Degraded: degraded, Warning: warning, Maintenance: maintenance, Healthy: healthy } = states;
+  const figures = Object.entries({ down, degraded, healthy }).map(([state, value]) => figure('services', state, value));
   const note = `${number(warning)} with warnings · ${number(maintenance)} in maintenance`;
   return tile('services', 'Services', figures, { down, degraded, warning, maintenance, healthy }, note);
 }
 
-function nodesTile({ NodeStates: states, Nodes }) {
-  const { Failed: failed = Nodes.Failing, Maintenance: maintenance = 0 } = states ?? {};
-  const alive = Nodes.Total - failed - maintenance;
+function nodesTile({ NodeStates: { Failed: failed, Maintenance: maintenance, Alive: alive } }) {
   const figures = [figure('nodes', 'failed', failed, 'critical'), figure('nodes', 'alive', alive, 'passing')];
   return tile('nodes', 'Nodes', figures, { failed, maintenance, alive }, `${number(maintenance)} in maintenance`);
 }
@@ -150,5 +133,3 @@ function noticeCard(caption, messages) {
   const item = text => h('li', { class: 'warning' }, h('div', {}, badge('warning', 'notice')), p(prose(text)));
   return messages.length > 0 && card(caption, h('ul', { class: 'problems' }, messages.map(item)));
 }
-
-const OLDER_SERVER = 'the agents, because the server runs an older version';

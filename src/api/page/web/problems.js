@@ -7,13 +7,11 @@ import { badge, inDnsText, stateOfCause, toneOf } from './health.js';
 import { count, elapsed, link, prose } from './parts.js';
 
 /**
- * @import { History } from './timeline.js'
  * @typedef {{ Service: string, InDNS: number, Instances: number }} Affected
  * @typedef {object} Problem An entry of `Problems` in `internal/ui/overview`.
  * @property {string} Kind
  * @property {string} [Service]
  * @property {number} [InDNS]
- * @property {number} [Passing] Only from older servers, instead of `InDNS`.
  * @property {number} [Instances]
  * @property {boolean} [FailingOpen]
  * @property {string} [Node]
@@ -31,31 +29,6 @@ import { count, elapsed, link, prose } from './parts.js';
  * @property {Affected[]} [Affected]
  * @property {string[]} [flaps] The descriptions of the flapping checks, from `mergeFlapping`.
  */
-
-/**
- * Classifies the `Urgent` list of an older server, which has no `Problems`.
- * @param {(Omit<Problem, 'Kind'> & { Status: string })[]} urgent
- * @returns {Problem[]}
- */
-export function fromUrgent(urgent) {
-  return urgent.map(row => {
-    const critical = !row.Service ? 'failed_node' : row.Passing ? 'degraded' : 'down';
-    return { ...row, Kind: row.Status === 'critical' ? critical : row.Status };
-  });
-}
-
-/**
- * For an older server, returns the checks that flap, and that changed within the last hour.
- * @param {History} history
- * @returns {Problem[]}
- */
-export function flappingChecks({ Summary, Changes }) {
-  return Summary.filter(line => line.Flaps && Date.now() - Date.parse(line.Last) < FLAP_WINDOW_MS).flatMap(line => {
-    const change = Changes.find(({ ID, Node }) => line.Text.startsWith(`check \`${ID}\` on ${Node} `));
-    if (!change) return [];
-    return { Kind: 'flapping', Service: change.Service ?? '', Node: change.Node, Check: change.ID, Output: line.Text };
-  });
-}
 
 /**
  * Moves each flapping check to the row of its service or node. If there is none, its first check becomes that row.
@@ -106,7 +79,7 @@ function problemItem(problem) {
  * @returns {[subject: unknown, detail: unknown]}
  */
 function describeProblem(problem) {
-  const { Kind, Service, Instances, InDNS, Passing, Node, ServiceID, Check, Output = '' } = problem;
+  const { Kind, Service, Instances, InDNS, Node, ServiceID, Check, Output = '' } = problem;
   /** @param {string} text */
   const clusterLink = text => h('a', { href: href('cluster') }, text);
   if (Kind === 'no_leader')
@@ -126,7 +99,7 @@ function describeProblem(problem) {
     const total = problem.AffectedCount;
     return [[name, h('span', {}, total ? ` affects ${count(total, 'service')}` : ' node')], output];
   }
-  const share = Passing === undefined ? inDnsText(InDNS ?? 0, Instances) : `${Passing} of ${Instances} passing`;
+  const share = inDnsText(InDNS ?? 0, Instances);
   const subject = [name, h('span', {}, ` ${share} `), problem.FailingOpen && badge('warning', 'failing open')];
   return [subject, [Node && `${ServiceID} on ${Node}: `, output]];
 }
@@ -164,4 +137,3 @@ const KINDS = new Map([
   ['maintenance', ['maintenance']],
 ]);
 const FLAPS_MAX = 2;
-const FLAP_WINDOW_MS = 3_600_000;

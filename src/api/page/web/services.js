@@ -4,7 +4,7 @@ import { encode, href } from './address.js';
 import { watch } from './api.js';
 import { availabilityBars } from './availability.js';
 import { h } from './dom.js';
-import { STATES, badge, bar, inDnsText, stateOfCounts } from './health.js';
+import { STATES, badge, bar, inDnsText } from './health.js';
 import { list } from './list.js';
 import { chips, command, count, heading, link, main, title } from './parts.js';
 
@@ -39,7 +39,7 @@ export function services() {
   });
 }
 
-const stateOf = row => row.State ?? stateOfCounts(row);
+const stateOf = row => row.State;
 const rank = row => STATES.indexOf(stateOf(row));
 
 /** The share of a degraded service's instances that fail, which orders these services as on the overview. */

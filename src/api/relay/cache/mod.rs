@@ -211,7 +211,6 @@ impl CachedRead {
 pub(crate) const REPEATABLE_PARAM: &str = "check-repeatable";
 
 /// Replaces [`REPEATABLE_PARAM`] if the keys must also start with one of this parameter's values.
-/// Servers up to 0.17.0 ignore it, and so confirm nothing.
 pub(crate) const REPEATABLE_PREFIX_PARAM: &str = "check-repeatable-prefix";
 
 /// The header with which a server confirms that no key of its response is used as a lock.

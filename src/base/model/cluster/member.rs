@@ -54,11 +54,6 @@ pub struct Member {
 }
 
 impl Member {
-    /// The tag that an agent has while the renewal of its certificate is overdue. Its value is the
-    /// certificate's expiry, in RFC 3339 format. Gossip needs no certificate, so the tag reaches
-    /// the other agents even if RPC fails.
-    pub const RENEWAL_OVERDUE_TAG: &str = "renewal_overdue";
-
     #[must_use]
     pub fn is_server(&self) -> bool {
         self.tags.is_server()
@@ -129,14 +124,13 @@ impl MemberTags {
     /// for an earlier cluster. It is removed once the server has a cluster ID.
     pub const START_OVER: &str = "start_over";
 
-    /// The tag that identifies the member's current report of problems. Older versions lack it.
+    /// The tag that identifies the member's current report of problems.
     pub const PROBLEMS: &str = "problems";
 
-    /// The tag that identifies the notices in that report, if it has any. An older server would take
-    /// a change of [`Self::PROBLEMS`] for a problem.
+    /// The tag that identifies the notices in that report, if it has any.
     pub const NOTICES: &str = "notices";
 
-    /// The tag of a member whose ACLs are enabled and allow by default. Older versions lack it.
+    /// The tag of a member whose ACLs are enabled and allow by default. Version 0.19.0 lacks it.
     pub const ACLS_ALLOW: &str = "acls_allow";
 
     /// The tag of a server that denies by default and has `acl.enable_key_list_policy`.
@@ -250,12 +244,6 @@ impl MemberTags {
         self.get("expect")
     }
 
-    /// Returns the value of [`Member::RENEWAL_OVERDUE_TAG`].
-    #[must_use]
-    pub fn overdue_certificate_expiry(&self) -> Option<&str> {
-        self.get(Member::RENEWAL_OVERDUE_TAG)
-    }
-
     /// Returns the value of [`Self::PROBLEMS`].
     #[must_use]
     pub fn problems(&self) -> Option<&str> {
@@ -284,14 +272,13 @@ impl Serialize for MemberTags {
 /// belongs to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClusterTag {
-    /// The member has no `cluster` tag: it is a server of lictor 0.1.0, or a client agent that
-    /// currently belongs to no Raft cluster.
+    /// The member has no `cluster` tag: it is a client agent that currently belongs
+    /// to no Raft cluster.
     #[default]
     Absent,
     /// The member is a server with an empty data dir, which belongs to no Raft cluster yet.
     Empty,
-    /// The member is a server whose cluster a recovery has superseded. Agents before version 0.11.0
-    /// read this as `Empty`, so they do not use the server either.
+    /// The member is a server whose cluster a recovery has superseded.
     Superseded,
     Id(u64),
 }

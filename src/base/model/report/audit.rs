@@ -419,9 +419,9 @@ impl fmt::Display for AuditGap {
         let noun = if count == 1 { "record" } else { "records" };
         let lost = format!("{count} {noun} of the category `{category}`, {period}");
         out.write_str(&match self.cause {
-            GapCause::Unanswered => format!(
-                "The records of {server} are missing: it did not answer, or it is older than 0.19.0."
-            ),
+            GapCause::Unanswered => {
+                format!("The records of {server} are missing: it did not answer.")
+            }
             GapCause::Disabled => format!("The audit log of {server} is turned off."),
             GapCause::Removed => {
                 format!("The records of {server} are missing: it left the cluster before {until}.")

@@ -11,7 +11,7 @@ use crate::model::time::Now;
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct NodeDnsState {
-    /// The instances that SRV answers exclude. Consul and older servers omit the field.
+    /// The instances that SRV answers exclude. Consul omits the field.
     #[serde(rename = "NotInDNS", skip_serializing_if = "Option::is_none")]
     pub not_in_dns: Option<Vec<String>>,
     /// The instances that only SRV answers include, because of their priority.

@@ -22,9 +22,8 @@ pub struct DrainReport {
     /// Whether the catalog shows every drained instance as in maintenance.
     pub is_out: bool,
     /// Whether the target is registered, no check excludes any of its instances from DNS, and none of
-    /// them waits for a check at a new address. `None` in the report of an older version.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub is_healthy: Option<bool>,
+    /// them waits for a check at a new address.
+    pub is_healthy: bool,
     /// The longest TTL, in seconds, of an answer that contains a drained instance.
     #[serde(rename = "TTL")]
     pub ttl: u32,

@@ -132,7 +132,7 @@ pub struct InstanceReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<String>,
     pub verdict: InstanceVerdict,
-    /// Whether the verdict is `Included`. Older agents omit this field.
+    /// Whether the verdict is `Included`.
     #[serde(default)]
     pub included: bool,
     /// Human-readable description of the rule that included or excluded the instance, with the

@@ -1,17 +1,15 @@
 //! Builds the bounded summary of a cluster, which is the response of `/v1/internal/ui/overview`. The
-//! CLI builds it itself for Consul and for older servers, whose response lacks required fields.
+//! CLI builds it itself for Consul, and if the route is blocked.
 
 use serde::{Deserialize, Serialize};
 
 use crate::model::cause::CheckCause;
-use crate::model::check::{SERF_HEALTH, redacted_first_line};
+use crate::model::check::SERF_HEALTH;
 use crate::model::config::dns::FailOpenReport;
 use crate::model::health::HealthSeverity;
 use crate::model::report::severity::{
-    ClusterFacts, FailingCheck, InstanceStates, Problem, ProblemKind, ServiceHealth, ServiceState,
-    rank_problems,
+    ClusterFacts, FailingCheck, InstanceStates, Problem, ServiceHealth, ServiceState, rank_problems,
 };
-use crate::model::time::Now;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -19,10 +17,9 @@ pub struct Overview {
     pub nodes: FailureCounts,
     pub services: FailureCounts,
     pub instances: FailureCounts,
-    /// When the most recent failure of a node or service began, including failures that were cut
-    /// from the size-limited `urgent` list.
-    pub last_failure: Option<String>,
-    pub urgent: Vec<OverviewFailure>,
+    /// Always empty. The CLI of version 0.19.0 cannot decode an overview without it.
+    #[serde(skip_deserializing)]
+    pub urgent: [(); 0],
     pub service_states: ServiceStateCounts,
     pub node_states: NodeStateCounts,
     pub problem_count: usize,
@@ -79,27 +76,6 @@ pub struct FailureCounts {
     pub failing: usize,
 }
 
-/// One entry in the list of urgent failures: a failing node, or a failing service with the details
-/// of its least healthy instance. For a node, the service fields are empty.
-#[derive(Default, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub struct OverviewFailure {
-    pub service: String,
-    pub instances: usize,
-    pub passing: usize,
-    pub node: String,
-    #[serde(rename = "ServiceID")]
-    pub service_id: String,
-    pub check: String,
-    pub status: HealthSeverity,
-    /// When the check entered its status. `None` for a check imported from a Consul snapshot.
-    pub since: Option<String>,
-    /// The first line of the check's output, or of the maintenance reason.
-    pub output: String,
-    #[serde(skip)]
-    pub rank: (ProblemKind, usize),
-}
-
 impl Overview {
     /// Counts the nodes, given their failing node checks, and the services. Then ranks the problems.
     pub fn rank<'a>(
@@ -114,14 +90,11 @@ impl Overview {
         }
         self.problems = rank_problems(cluster, &nodes, services);
         self.problem_count = self.problems.len();
-        self.last_failure = self.urgent.iter().filter_map(|it| it.since.as_ref()).max().cloned();
-        self.urgent.sort_by_key(|failure| failure.rank);
-        self.urgent.truncate(URGENT_MAX);
     }
 
     /// Keeps the first `per_kind` problems of each kind, or else the most urgent of all.
     pub fn truncate(&mut self, per_kind: Option<usize>) {
-        let Some(count) = per_kind else { return self.problems.truncate(URGENT_MAX) };
+        let Some(count) = per_kind else { return self.problems.truncate(PROBLEMS_MAX) };
         let kinds = self.problems.chunk_by(|one, other| one.kind == other.kind);
         self.problems =
             kinds.flat_map(|it| it.iter().take(count.min(PER_KIND_MAX))).cloned().collect();
@@ -139,9 +112,7 @@ impl Overview {
             cause if cause.is_planned() => self.node_states.maintenance += 1,
             _ => self.node_states.alive += 1,
         }
-        let worst = checks.iter().min_by_key(|it| it.status())?;
-        self.nodes.failing += 1;
-        self.urgent.push(OverviewFailure::new(worst, (check?.node_problem_kind(), 0)));
+        self.nodes.failing += usize::from(check.is_some());
         check
     }
 
@@ -163,33 +134,13 @@ impl Overview {
         for it in &health.failing {
             self.instance_statuses.add(it.worst.status(), 1);
         }
-        let checked = health.failing.iter().filter(|it| !it.worst.texts.id.is_empty());
-        if let Some(it) = checked.min_by_key(|it| it.worst.status()) {
-            let service = health.name.to_owned();
-            let service_id = it.id.to_owned();
-            let base = OverviewFailure::new(&it.worst, health.rank());
-            self.urgent.push(OverviewFailure { service, instances, passing, service_id, ..base });
-        } else if passing == instances && self.passing_services.len() < PASSING_SERVICES_MAX {
+        if passing == instances && self.passing_services.len() < PASSING_SERVICES_MAX {
             self.passing_services.push(PassingService { service: health.name.into(), instances });
         }
     }
 }
 
-impl OverviewFailure {
-    fn new(check: &FailingCheck<'_>, rank: (ProblemKind, usize)) -> Self {
-        Self {
-            node: check.node.to_owned(),
-            check: check.texts.id.to_owned(),
-            status: check.status(),
-            rank,
-            since: (check.since != Now(0)).then(|| check.since.to_string()),
-            output: redacted_first_line(check.texts.detail()),
-            ..Self::default()
-        }
-    }
-}
-
-const URGENT_MAX: usize = 100;
+const PROBLEMS_MAX: usize = 100;
 
 const PER_KIND_MAX: usize = 10_000;
 

@@ -461,12 +461,6 @@ pub const DUPLICATE_CLUSTER_NOTICE: &str = "duplicate_cluster";
 pub const AWAITED_AGENT_WARNING: &str =
     "restored from a snapshot, and its agent has not joined yet";
 
-/// Describes an overdue renewal of a certificate that expires at `expiry`.
-#[must_use]
-pub fn describe_overdue_renewal(expiry: &str) -> String {
-    format!("certificate renewal is overdue; expiry: {expiry}")
-}
-
 pub const BAD_ADDRESS_OUTPUT: &str = "its address is neither an IP address nor a host name";
 
 pub const STARTING_OUTPUT: &str = "its new check has not passed yet";

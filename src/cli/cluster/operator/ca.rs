@@ -53,7 +53,7 @@ fn show(flags: &ShowFlags, output: &mut Output) -> Result<(), CliError> {
     let request = ApiRequest::get("Error reading the cluster CA", "/v1/operator/ca");
     let ca: ClusterCa = flags.listing.open_client_rejecting_args(output)?.fetch_json(&request)?;
     if flags.pem {
-        let pem = ca.trusted_certificates.map_or(ca.certificate, |all| all.concat());
+        let pem = ca.trusted_certificates.concat();
         return output.print_lines(&pem.lines().collect::<Vec<_>>());
     }
     flags.listing.print(&ca, output, render_ca)

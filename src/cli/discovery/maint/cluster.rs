@@ -5,11 +5,9 @@ use std::collections::BTreeMap;
 use lictor_base::model::maintenance::{MaintenanceKind, MaintenanceReport};
 use lictor_base::model::marker::UNKNOWN_PATH_MESSAGE;
 use lictor_base::model::time::GoDuration;
-use lictor_base::model::version::has_cluster_maintenance_and_consumers;
 use lictor_base::util::terminal::quote_for_shell;
 use serde_json::Value;
 
-use crate::api::agent::AgentMember;
 use crate::api::catalog::CatalogNode;
 use crate::arguments::suggest_similar_name;
 use crate::client::{AgentClient, ApiRequest, endpoint};
@@ -108,9 +106,8 @@ fn fetch_related(client: &AgentClient, flags: &Flags) -> Vec<MaintenanceReport> 
 }
 
 pub(super) fn list(client: &AgentClient, output: &mut Output) -> Result<(), CliError> {
-    let reports = client.fetch_json(&ApiRequest::get(LIST_CONTEXT, PATH));
     let reports: Vec<MaintenanceReport> =
-        reports.map_err(|error| explain_missing_endpoint(client, error))?;
+        client.fetch_json(&ApiRequest::get(LIST_CONTEXT, PATH))?;
     if reports.is_empty() {
         output.print_diagnostic("Nothing is in maintenance.");
     } else {
@@ -168,7 +165,7 @@ fn explain_not_found(client: &AgentClient, flags: &Flags, error: CliError) -> Cl
             );
             CliError::with_hint(body, hint)
         }
-        error => explain_missing_endpoint(client, error),
+        error => error,
     }
 }
 
@@ -197,28 +194,6 @@ fn suggest_target(client: &AgentClient, flags: &Flags) -> Option<String> {
         "-service {}",
         quote_for_shell(&by_name.map(|(id, _)| id.clone()).or_else(similar)?)
     ))
-}
-
-/// Replaces the 404 of an agent or server that lacks an endpoint with the names of the older servers.
-pub(crate) fn explain_missing_endpoint(client: &AgentClient, error: CliError) -> CliError {
-    let CliError::HttpStatus { code: 404, context, .. } = &error else { return error };
-    let members: Vec<AgentMember> =
-        client.try_fetch_json(&ApiRequest::get(context, "/v1/agent/members")).unwrap_or_default();
-    let older = members.iter().filter(|it| {
-        it.status() == "alive"
-            && it.tags.get("role").is_some_and(|role| role == "consul")
-            && !it
-                .tags
-                .get("build")
-                .is_some_and(|build| has_cluster_maintenance_and_consumers(build))
-    });
-    let names: Vec<_> = older.map(|it| format!("server {:?}", it.name)).collect();
-    let subject =
-        if names.is_empty() { "this agent or a server".to_owned() } else { names.join(", ") };
-    CliError::with_hint(
-        format!("{context}: not supported by the version of {subject}"),
-        "upgrade all servers and this agent",
-    )
 }
 
 const PATH: &str = "/v1/catalog/maintenance";

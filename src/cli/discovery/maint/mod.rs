@@ -17,7 +17,6 @@ use lictor_base::model::time::parse_duration;
 use lictor_base::util::list::abbreviate_list;
 use serde_json::Value;
 
-pub(crate) use self::cluster::explain_missing_endpoint;
 use crate::api::catalog::HealthCheck;
 use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
 use crate::error::CliError;

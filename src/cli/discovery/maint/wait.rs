@@ -48,22 +48,16 @@ pub(super) fn wait_until_healthy(
     let request = flags.with_target(ApiRequest::get(CONTEXT, REPORT_PATH));
     loop {
         let error = match client.fetch_json(&request).map(|it: DrainReport| it.is_healthy) {
-            Ok(Some(true)) => {
+            Ok(true) => {
                 return output.print_line("Healthy: no check excludes an instance from DNS");
             }
-            Ok(Some(false)) => CliError::with_hint(
+            Ok(false) => CliError::with_hint(
                 format!(
                     "Not healthy after {}: an instance is failing, starting, unregistered or still in maintenance",
                     GoDuration(timeout)
                 ),
                 "`lictor status` shows the cause",
             ),
-            Ok(None) => {
-                return Err(CliError::with_hint(
-                    format!("{CONTEXT}: this agent or a server does not support -wait"),
-                    "upgrade all servers and this agent",
-                ));
-            }
             // A leader election or an overloaded server must not fail a deploy.
             Err(error @ CliError::HttpStatus { code: 429 | 500.., .. }) => error,
             Err(error) => return Err(error),

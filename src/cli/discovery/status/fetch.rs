@@ -3,14 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use lictor_base::model::cluster::member::Member;
 use lictor_base::model::report::overview::Overview;
-use lictor_base::model::report::severity::{
-    DUPLICATE_CLUSTER_NOTICE, Problem, ProblemKind, describe_overdue_renewal,
-};
+use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, Problem, ProblemKind};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::api::agent::{AgentHistory, AgentMember, AgentSelf};
+use crate::api::agent::{AgentHistory, AgentSelf};
 use crate::api::catalog::LocalInstance;
 use crate::api::operator::OperatorHealth;
 use crate::arguments::suggest_similar_name;
@@ -107,42 +104,13 @@ fn find_services_of_instance(client: &AgentClient, id: &str) -> Vec<String> {
     services.into_keys().filter(|it| it != id).take(CANDIDATES_MAX).filter(has_instance).collect()
 }
 
-/// Fetches the flapping checks and overdue renewals, for a server that computes no summary.
-pub(super) fn fetch_other_problems(client: &AgentClient, datacenter: Option<&str>) -> Vec<Problem> {
-    // Consul may ignore the filter.
-    let filter = Some(format!("\"{}\" in Tags", Member::RENEWAL_OVERDUE_TAG));
-    let request = get("/v1/agent/members").with_param("filter", filter);
-    let members = client.fetch_json(&request).unwrap_or_default();
-    let flapping = fetch_flapping_checks(client).into_iter().flatten();
-    flapping.chain(select_overdue_renewals(members, datacenter)).collect()
-}
-
-/// Returns a problem for each live member whose renewal is overdue. An agent lists the
-/// members of its own datacenter, even if another `datacenter` is requested.
-pub(super) fn select_overdue_renewals(
-    members: Vec<AgentMember>,
-    datacenter: Option<&str>,
-) -> Vec<Problem> {
-    let is_requested = |member: &AgentMember| {
-        let names = datacenter.filter(|name| !name.is_empty()).zip(member.tags.get("dc"));
-        names.is_none_or(|(requested, own)| requested.eq_ignore_ascii_case(own))
-    };
-    let live = members.into_iter().filter(|it| it.status() == "alive" && is_requested(it));
-    let to_problem = |it: AgentMember| {
-        let expiry = it.tags.get(Member::RENEWAL_OVERDUE_TAG)?;
-        Some(Problem::node_warning(&it.name, &describe_overdue_renewal(expiry)))
-    };
-    live.filter_map(to_problem).collect()
-}
-
-/// Describes the checks that flapped within the last hour, or returns `None` if the agent does not
-/// provide its history in time.
-fn fetch_flapping_checks(client: &AgentClient) -> Option<impl Iterator<Item = Problem>> {
+/// Describes the checks that flapped within the last hour, if the agent provides its history in time.
+pub(super) fn fetch_flapping_checks(client: &AgentClient) -> Vec<Problem> {
     let request = get("/v1/agent/history").with_param("since", Some("1h".to_owned()));
-    let history: AgentHistory = client.try_fetch_json_within(&request, HISTORY_TIMEOUT)?;
+    let history: Option<AgentHistory> = client.try_fetch_json_within(&request, HISTORY_TIMEOUT);
     let kind = ProblemKind::Flapping;
-    let lines = history.summary.into_iter().filter(|it| it.flaps);
-    Some(lines.map(move |it| Problem { kind, output: it.text, ..Problem::default() }))
+    let lines = history.into_iter().flat_map(|it| it.summary).filter(|it| it.flaps);
+    lines.map(|it| Problem { kind, output: it.text, ..Problem::default() }).collect()
 }
 
 /// Returns the default value if the agent lacks the endpoint, or the token may not read it. A

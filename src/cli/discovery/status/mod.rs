@@ -16,8 +16,8 @@ use crate::client::{AgentClient, ClientFlags};
 use crate::discovery::consumers;
 use crate::discovery::notices::{fetch_notices, print_notices};
 use crate::discovery::status::fetch::{
-    FAIL_OPEN_PATH, explain_unknown_service, fetch_details, fetch_if_available,
-    fetch_local_instances, fetch_other_problems, fetch_summary, get,
+    FAIL_OPEN_PATH, explain_unknown_service, fetch_details, fetch_flapping_checks,
+    fetch_if_available, fetch_local_instances, fetch_summary, get,
 };
 use crate::discovery::status::problems::CheckResult;
 use crate::discovery::status::report::{StatusData, StatusReport};
@@ -177,8 +177,7 @@ fn fetch_cluster(
         _ => {
             let mut data = fetch_details(client, agent, None)?;
             if summary.is_none() {
-                data.other_problems =
-                    fetch_other_problems(client, flags.client.datacenter.as_deref());
+                data.other_problems = fetch_flapping_checks(client);
             }
             let mut report = build_report(data, flags);
             report.summary.unchecked.push(UNCHECKED_AGENTS.to_owned());
@@ -214,7 +213,7 @@ fn print_service(
     };
     service.count_starts();
     service.notices = fetch_notices(client, name);
-    // A held instance need not be registered. Consul and older servers lack this route.
+    // A held instance need not be registered. Consul lacks this route.
     let request = get("/v1/catalog/failover").with_param("name", Some(folded));
     let failovers: Vec<FailoverReport> = client.fetch_json(&request).unwrap_or_default();
     let instances = failovers.iter().flat_map(|it| &it.instances);

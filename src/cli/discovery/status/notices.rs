@@ -6,12 +6,12 @@ use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, Problem};
 use crate::api::agent::AgentSelf;
 
 /// Adds the queried agent's notices, unless the server has already listed them. It has not if
-/// it is older, or if the agent is cut off from gossip.
+/// the agent is cut off from gossip.
 pub(super) fn add_notices(summary: &mut Overview, agent: &AgentSelf) {
     let node = &agent.config.node_name;
     let is_truncated = summary.problems.len() < summary.problem_count;
     for (key, text) in agent.notices() {
-        // An older server truncates the output of a lost instance.
+        // The server may have truncated the output.
         let is_listed = |it: &Problem| {
             it.node == *node
                 && !it.output.is_empty()

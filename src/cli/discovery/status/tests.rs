@@ -4,7 +4,6 @@ use expect_test::{Expect, expect};
 use serde_json::{Value, json};
 
 use crate::api::agent::AgentSelf;
-use crate::discovery::status::fetch::select_overdue_renewals;
 use crate::discovery::status::problems::CheckResult;
 use crate::discovery::status::render::render_report;
 use crate::discovery::status::report::{StatusData, StatusReport};
@@ -110,25 +109,6 @@ fn servers_with_full_disks_are_listed() {
         Services   0
         Instances  0"#]]
     .assert_eq(&render(&StatusReport::from_data(data)));
-}
-
-#[test]
-fn overdue_renewal_of_a_live_agent_is_a_warning() {
-    let overdue = json!({ "dc": "dc1", "renewal_overdue": "2030-01-02T03:04:05Z" });
-    let members = [("late", 1, &overdue), ("failed", 4, &overdue), ("well", 1, &json!({}))].map(
-        |(name, status, tags)| json!({ "Name": name, "Addr": "", "Port": 1, "Status": status, "Tags": tags }),
-    );
-    let select = |dc| select_overdue_renewals(serde_json::from_value(json!(members)).unwrap(), dc);
-    assert!(select(Some("dc2")).is_empty());
-    let report = StatusReport::from_data(StatusData {
-        leader: "10.0.0.1:8300".to_owned(),
-        other_problems: select(None),
-        ..StatusData::default()
-    });
-    let result = CheckResult::from_summary(&report.summary);
-    assert_eq!(result.summary_line(), "WARNING: node late warning");
-    expect!["node late    warning  certificate renewal is overdue; expiry: 2030-01-02T03:04:05Z"]
-        .assert_eq(render(&report).lines().next().unwrap());
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Builds the Raft command that imports a zone file as the initial records of a dynamic zone.
 //!
-//! The command is an ordinary `ZoneUpdate`, so servers of older versions can apply it too. Its
+//! The command is an ordinary `ZoneUpdate`. Its
 //! prerequisites let it succeed only if the zone does not exist yet, or was emptied by a snapshot
 //! restore. It is therefore harmless if several servers propose it.
 

@@ -144,7 +144,7 @@ impl DatacenterRouter {
             timeout: PROBE_TIMEOUT,
             connect_timeout: PROBE_TIMEOUT,
         };
-        // Every version refuses this empty query. Versions before 0.13.0 count it as an error.
+        // The server refuses this empty query.
         matches!(self.0.transport.call(server, call).await, Ok(_) | Err(RpcError::Refused(_)))
     }
 

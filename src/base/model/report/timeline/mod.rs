@@ -190,7 +190,6 @@ impl TimelineExtract {
 
 impl ServiceEvent {
     /// Returns whether the event explains a gap in a server's coverage. No other event lacks a subject.
-    /// It has no kind of its own, because version 0.15.0 would not preserve that after a rollback.
     fn is_leader_loss(&self) -> bool {
         self.service.is_none() && self.id.is_empty()
     }

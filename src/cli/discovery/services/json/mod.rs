@@ -37,7 +37,7 @@ pub(super) fn service_to_json(service: &ServiceDefinition) -> Value {
         body.insert("Proxy".to_owned(), proxy);
         body.insert("Connect".to_owned(), json!({ "Native": mesh.is_native }));
     }
-    // Include these fields only if set, because older agents do not know them.
+    // Include these fields only if set, because Consul 1.8.7 rejects them.
     let ports = service.ports.iter();
     let ports =
         ports.map(|it| json!({ "Name": it.name, "Port": it.port, "Default": it.is_default }));
@@ -64,7 +64,7 @@ fn check_to_json(check: &CheckDefinition) -> Value {
         "SuccessBeforePassing": check.success_before_passing,
         "FailuresBeforeCritical": check.failures_before_critical,
     });
-    // Include these fields only if set, because older agents do not know them or reject empty
+    // Include these fields only if set, because Consul 1.8.7 does not know them or rejects empty
     // values.
     let optional_fields = [
         ("Status", check.initial_status.map(|status| json!(status.as_str()))),
