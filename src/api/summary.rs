@@ -18,6 +18,7 @@ use lictor_base::model::report::severity::{
     AWAITED_AGENT_WARNING, ClusterFacts, Problem, ProblemKind,
 };
 use lictor_base::model::time::Now;
+use lictor_base::model::version::Release;
 use lictor_base::util::list::abbreviate_list;
 use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::{Authorizer, NamedResource};
@@ -82,6 +83,11 @@ impl ClusterSummary {
         let members = backend.members();
         summary.overview.notices.extend(describe_acl_differences(&members, acl));
         summary.overview.notices.extend(list_service_notices(&reports, None, acl));
+        let datacenter = members.first().and_then(|own| own.tags.datacenter());
+        let wan_members = backend.wan_members();
+        let remote_servers = wan_members.iter().filter(|it| it.tags.datacenter() != datacenter);
+        let peers = members.iter().chain(remote_servers).filter(|it| acl.can_read_node(&it.name));
+        summary.facts.others.extend(peers.filter_map(describe_unsupported_release));
         for Member { name, status, .. } in &members {
             if *status == MemberStatus::Alive
                 && view.node(name.folded()).is_some_and(|it| it.is_reserved())
@@ -249,6 +255,15 @@ pub(crate) fn find_lost_instances(reports: &[AgentReport], acl: &Authorizer) -> 
         }
     }
     lost
+}
+
+fn describe_unsupported_release(member: &Member) -> Option<Problem> {
+    let release = member.unsupported_release()?;
+    let oldest = Release::OLDEST_SUPPORTED;
+    let cause =
+        format!("it runs lictor {release}, and the upgraded servers refuse agents before {oldest}");
+    let problem = AgentProblem::warning("version", &cause, "upgrade it");
+    Some(Problem::from_agent(member.name.as_str(), &problem))
 }
 
 /// Unlike planned maintenance, a primary that is held back needs an operator's attention.

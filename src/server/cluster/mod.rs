@@ -35,6 +35,8 @@ mod peer_addresses;
 
 mod disconnects;
 
+mod old_peers;
+
 mod rpc_handler;
 
 mod rpc_limit;
@@ -63,6 +65,7 @@ use crate::cluster::contacts::AgentContacts;
 use crate::cluster::datacenters::DatacenterRouter;
 use crate::cluster::disconnects::{DisconnectCallback, DisconnectReceiver};
 use crate::cluster::join::PoolJoiner;
+use crate::cluster::old_peers::{OldCallers, refuse_old_cluster};
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::pool_kind::PoolKind;
 use crate::cluster::rpc_handler::ServerRpcHandler;
@@ -122,6 +125,7 @@ impl RpcEndpoint {
         ClusterContext { config, catalog, dns, .. }: ClusterContext<'_>,
         raft: &RaftNode,
         external: &Arc<ExternalAccess>,
+        old_callers: OldCallers,
         limiter: Arc<ConnectionLimiter>,
         stop: &CancellationToken,
     ) -> (Arc<dyn RpcHandler>, RpcServerOptions) {
@@ -140,6 +144,7 @@ impl RpcEndpoint {
                 dns,
                 self.contacts.clone(),
                 external,
+                old_callers,
                 stop,
             )),
             options,
@@ -265,6 +270,7 @@ impl ClusterService {
             PoolHandle::start(PoolKind::Lan, config, member, sockets.lan, seed, &stop_gossip)?;
         let liveness = LivenessMonitor::new(context, &lan_pool, &endpoint, files);
         let external = ExternalAccess::new(context, &endpoint, files.checks);
+        let old_callers = OldCallers { lan_pool: lan_pool.clone(), wan_pool: Arc::default() };
         let mut rpc_limiter = None;
         let shared_connections = Arc::new(Semaphore::new(files.shared_connections));
         if let (Some(listener), Some(raft)) = (sockets.rpc, backend.raft()) {
@@ -274,8 +280,14 @@ impl ClusterService {
                 &shared_connections,
                 &mut TaskGroup(&mut tasks, &stop),
             );
-            let (handler, mut options) =
-                endpoint.build_rpc_server_handler(context, raft, &external, limiter, &stop);
+            let (handler, mut options) = endpoint.build_rpc_server_handler(
+                context,
+                raft,
+                &external,
+                old_callers.clone(),
+                limiter,
+                &stop,
+            );
             rpc_limiter = Some(Arc::clone(&options.limiter));
             options.enrolment = CertificateIssuer::new(context, &lan_pool).map(|it| it as _);
             let serving = rpc::serve(listener, endpoint.dialer.tls, handler, options, stop.clone());
@@ -291,6 +303,9 @@ impl ClusterService {
             let requests = requests.clone();
             group.spawn("ACLs of the cluster", || refuse_denying_cluster(pool, data_dir, requests));
         }
+        let pool = lan_pool.clone();
+        let main_loop = requests.clone();
+        group.spawn("release of the cluster", || refuse_old_cluster(pool, main_loop));
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
         joiner.join_at_startup(config.enrolment.is_enrolled).await.map_err(ServerError::Join)?;
         group.spawn("joining", || joiner.run());
@@ -305,6 +320,7 @@ impl ClusterService {
                 let servers =
                     PoolHandle::start(PoolKind::Wan, config, server, pool, !seed, &stop_gossip)?;
                 spawn_wan_tasks(config, &lan_pool, &servers, datacenters, group);
+                old_callers.wan_pool.get_or_init(|| servers.clone());
                 Some(servers)
             }
             _ => None,

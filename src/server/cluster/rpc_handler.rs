@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::catalog_access::CatalogAccess;
 use crate::cluster::contacts::AgentContacts;
 use crate::cluster::datacenters::DatacenterRouter;
+use crate::cluster::old_peers::OldCallers;
 use crate::diagnostics::ClusterDiagnostics;
 use crate::dns::DnsServer;
 use crate::dns::handler::DnsHandler;
@@ -36,6 +37,7 @@ pub(super) struct ServerRpcHandler {
     dns: DnsHandler,
     diagnostics: Arc<ClusterDiagnostics>,
     undo_files: Option<Arc<UndoFiles>>,
+    old_callers: OldCallers,
     stop: CancellationToken,
 }
 
@@ -46,6 +48,7 @@ impl ServerRpcHandler {
         dns: &DnsServer,
         contacts: AgentContacts,
         external: &Arc<ExternalAccess>,
+        old_callers: OldCallers,
         stop: &CancellationToken,
     ) -> Self {
         // Export the counters before their first event, so that `rate` sees that event.
@@ -63,6 +66,7 @@ impl ServerRpcHandler {
             dns: dns.handler.clone(),
             diagnostics: Arc::clone(&catalog.diagnostics),
             undo_files: catalog.undo_files.clone(),
+            old_callers,
             stop: stop.clone(),
         }
     }
@@ -131,6 +135,10 @@ impl ServerRpcHandler {
 }
 
 impl RpcHandler for ServerRpcHandler {
+    fn refuse_old_caller(&self, caller: SocketAddr) -> Option<String> {
+        self.old_callers.refusal(caller)
+    }
+
     fn handle(&self, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         self.dispatch_and_count(None, method, body)
     }

@@ -38,6 +38,11 @@ pub trait RpcHandler: Send + Sync + 'static {
     fn handle_from(&self, _caller: SocketAddr, method: RpcMethod, body: Bytes) -> RpcFuture<'_> {
         self.handle(method, body)
     }
+
+    /// Returns the reason for refusing the agent at this address, if its release is unsupported.
+    fn refuse_old_caller(&self, _caller: SocketAddr) -> Option<String> {
+        None
+    }
 }
 
 /// A request to another agent.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::model::name::NodeName;
+use crate::model::version::Release;
 
 /// The liveness of a member. The discriminants are the values used in the API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,6 +63,14 @@ impl Member {
     #[must_use]
     pub fn gossip_address(&self) -> SocketAddr {
         SocketAddr::new(self.address, self.port)
+    }
+
+    /// Returns the member's release if it is too old to work with this one. A member that is not alive
+    /// has none, because it keeps the tags from before its upgrade.
+    #[must_use]
+    pub fn unsupported_release(&self) -> Option<Release> {
+        let release = self.tags.release().filter(|_| self.status == MemberStatus::Alive)?;
+        (release < Release::OLDEST_SUPPORTED).then_some(release)
     }
 
     /// Returns this server as it appears in the WAN pool, with a name like `n1.dc1`. Returns `None`
@@ -236,6 +245,11 @@ impl MemberTags {
     #[must_use]
     pub fn build(&self) -> Option<&str> {
         self.get("build")
+    }
+
+    #[must_use]
+    pub fn release(&self) -> Option<Release> {
+        Release::from_build_tag(self.build()?)
     }
 
     /// Returns the value unparsed, so that an invalid one is reported as a mismatch.

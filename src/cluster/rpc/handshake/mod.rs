@@ -43,6 +43,11 @@ impl RpcHello {
         Self { versions: VERSIONS, lane, client_addr }
     }
 
+    /// Returns the client's address if its protocol version does not prove a supported release.
+    pub(in crate::rpc) fn possibly_old_client(self) -> Option<SocketAddr> {
+        self.client_addr.filter(|_| self.versions.1 < VERSIONS.1)
+    }
+
     /// Sends this hello and waits for the server to accept it.
     pub(in crate::rpc) async fn client_handshake(
         self,
@@ -67,10 +72,10 @@ impl RpcHello {
     }
 
     /// Reads a client's hello and replies to it. Refuses the client if it uses another protocol,
-    /// has no version in common, or `refusal` returns a reason for the requested traffic class.
+    /// has no version in common, or `refusal` returns a reason.
     pub(in crate::rpc) async fn server_handshake(
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-        refusal: impl FnOnce(RpcLane) -> Option<String>,
+        refusal: impl FnOnce(Self) -> Option<String>,
     ) -> Result<Self, HandshakeError> {
         // Read the 8-byte magic number first and check it. A client of another protocol may send
         // fewer bytes than a full hello and then wait, so reading the whole hello would block.
@@ -82,7 +87,7 @@ impl RpcHello {
         stream.read_exact(&mut rest).await?;
         let hello = Self::parse(&rest);
         let (version, refusal) = match hello {
-            Ok(hello) => match refusal(hello.lane) {
+            Ok(hello) => match refusal(hello) {
                 Some(reason) => (REFUSED, reason),
                 None => negotiate_version(hello.versions),
             },
@@ -185,8 +190,9 @@ async fn refuse_wrong_protocol(
     })
 }
 
-/// The oldest and newest protocol versions that this agent supports.
-const VERSIONS: (u8, u8) = (1, 1);
+/// The oldest and newest protocol versions that this agent supports. They are the same
+/// protocol: all releases up to 0.19.0 offer only the first, so the next release can refuse them by it.
+const VERSIONS: (u8, u8) = (1, 2);
 
 /// The version byte of a reply that refuses the connection.
 const REFUSED: u8 = 0;

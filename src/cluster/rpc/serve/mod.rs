@@ -265,8 +265,12 @@ impl RpcListenerContext {
         restriction: &PeerRestriction,
         peer: SocketAddr,
     ) {
-        let accept = RpcHello::server_handshake(&mut stream, |lane| {
-            self.admit_to_lane(lane, restriction, peer).err().map(str::to_owned)
+        let accept = RpcHello::server_handshake(&mut stream, |hello| {
+            let outdated =
+                hello.possibly_old_client().and_then(|it| self.handler.refuse_old_caller(it));
+            outdated.or_else(|| {
+                self.admit_to_lane(hello.lane, restriction, peer).err().map(str::to_owned)
+            })
         });
         let accept = timeout(self.options.handshake_timeout, accept);
         let hello = match self.close.run_until_cancelled(accept).await {
