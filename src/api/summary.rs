@@ -28,6 +28,7 @@ use lictor_state::cluster::ClusterStatus;
 
 use crate::AgentBackend;
 use crate::caveats::describe_checks_not_run;
+use crate::endpoint::acl::parse_selector;
 use crate::notices::{describe_acl_differences, find_unsynced_instances, list_service_notices};
 
 /// The problems of one live agent.
@@ -80,6 +81,7 @@ impl ClusterSummary {
         summary.facts.others.extend(find_flapping_checks(changes, view, acl));
         let networks = backend.dns_settings().external_check_networks;
         summary.facts.others.extend(describe_checks_not_run(view, &networks, acl));
+        summary.facts.others.extend(describe_unusable_definitions(node, view, acl));
         let members = backend.members();
         summary.overview.notices.extend(describe_acl_differences(&members, acl));
         summary.overview.notices.extend(list_service_notices(&reports, None, acl));
@@ -255,6 +257,25 @@ pub(crate) fn find_lost_instances(reports: &[AgentReport], acl: &Authorizer) -> 
         }
     }
     lost
+}
+
+/// Describes the stored queries and binding rules that do not compile. The API refuses those, but an
+/// earlier release or a snapshot may have stored one.
+fn describe_unusable_definitions(server: &NodeName, view: &View, acl: &Authorizer) -> Vec<Problem> {
+    let queries = view.invalid_templates().filter(|(query, _)| acl.can_read_query(&query.name));
+    let queries = queries.map(|(query, error)| {
+        (format!("prepared query {}", query.id), format!("`{}` cannot run: {error}", query.name))
+    });
+    let rules = view.binding_rules().filter(|_| acl.can_read_acl()).filter_map(|rule| {
+        let error = parse_selector(&view.auth_method(&rule.method)?.kind, &rule.selector).err()?;
+        let cause = format!("every login through `{}` fails: {error}", rule.method);
+        Some((format!("binding rule {}", rule.id), cause))
+    });
+    let to_problem = |(subject, cause): (String, String)| {
+        let problem = AgentProblem::warning(&subject, &cause, "correct or delete it");
+        Problem::from_agent(server.as_str(), &AgentProblem { is_cluster_wide: true, ..problem })
+    };
+    queries.chain(rules).map(to_problem).collect()
 }
 
 fn describe_unsupported_release(member: &Member) -> Option<Problem> {

@@ -251,7 +251,7 @@ fn render_for_login(verifier: &LoginVerifier, text: &str, identity: &VerifiedIde
 }
 
 /// Parses a binding rule's selector. An empty selector matches every identity.
-fn parse_selector(method_kind: &str, selector: &str) -> Result<Filter, FilterError> {
+pub(crate) fn parse_selector(method_kind: &str, selector: &str) -> Result<Filter, FilterError> {
     let shape = if method_kind == "kubernetes" {
         FilterSchema::SERVICE_ACCOUNT
     } else {

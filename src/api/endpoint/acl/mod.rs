@@ -38,6 +38,7 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use serde::Serialize;
 
+pub(crate) use self::binding_rule::parse_selector;
 pub(crate) use self::login::VerifierCache;
 use crate::Api;
 use crate::error::ApiError;

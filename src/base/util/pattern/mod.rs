@@ -1,8 +1,5 @@
-//! Compiles the regular expressions that users supply, in the syntax of the `regex` crate or of Go.
-//!
-//! The `regex` crate has precedence: a pattern that it accepts has its meaning, in which `\w`,
-//! `\d`, `\s` and `\b` are Unicode-aware. Any other pattern is translated from Go's syntax, which
-//! Consul uses. It then has Go's meaning throughout, in which those escapes are ASCII-only.
+//! Compiles the regular expressions that users supply. They have Go's syntax and meaning, as in
+//! Consul, so `\w`, `\d`, `\s` and `\b` are ASCII-only.
 
 mod go_syntax;
 
@@ -12,8 +9,7 @@ use regex::{Captures, Regex, RegexBuilder};
 #[derive(Clone, Debug)]
 pub struct Pattern {
     regex: Regex,
-    /// The user's text, if `regex` was compiled from a translation of it.
-    original: Option<Box<str>>,
+    text: Box<str>,
 }
 
 /// A pattern is invalid or exceeds a limit. The message has the same form as Consul's.
@@ -29,7 +25,7 @@ impl Pattern {
     /// Compiles a pattern. `bytes_max` limits its compiled size, and separately its match cache.
     ///
     /// # Errors
-    /// Returns an error if the pattern is invalid in both syntaxes, or is too large.
+    /// Returns an error if the pattern is invalid, or is too large.
     pub fn new(text: &str, bytes_max: usize) -> Result<Self, PatternError> {
         Self::with_depth_max(text, bytes_max, DEFAULT_DEPTH_MAX)
     }
@@ -37,41 +33,23 @@ impl Pattern {
     /// Compiles a pattern like [`Self::new`], with a limit on its nesting.
     ///
     /// # Errors
-    /// Returns an error if the pattern is invalid in both syntaxes, or exceeds a limit.
+    /// Returns an error if the pattern is invalid, or exceeds a limit.
     pub fn with_depth_max(
         text: &str,
         bytes_max: usize,
         depth_max: u32,
     ) -> Result<Self, PatternError> {
-        let build = |text: &str| {
-            let mut builder = RegexBuilder::new(text);
-            builder.size_limit(bytes_max).dfa_size_limit(bytes_max).nest_limit(depth_max).build()
-        };
         let invalid = |reason: &str| PatternError { text: text.into(), reason: reason.into() };
-        let error = match build(text) {
-            Ok(regex) => return Ok(Self { regex, original: None }),
-            Err(error) => error,
-        };
-        // A size error is retried too: `\w{6}` needs over 256 KiB unless `\w` is ASCII-only.
-        let translation = go_syntax::translate(text).map_err(|reason| match error {
-            regex::Error::Syntax(_) => invalid(reason),
-            _ => invalid(&describe(&error)),
-        })?;
-        let regex = build(&translation).map_err(|error| invalid(&describe(&error)))?;
-        Ok(Self { regex, original: Some(text.into()) })
+        let mut builder = RegexBuilder::new(&go_syntax::translate(text).map_err(invalid)?);
+        builder.size_limit(bytes_max).dfa_size_limit(bytes_max).nest_limit(depth_max);
+        let regex = builder.build().map_err(|error| invalid(&describe(&error)))?;
+        Ok(Self { regex, text: text.into() })
     }
 
     /// Returns the pattern as the user wrote it.
     #[must_use]
     pub fn as_str(&self) -> &str {
-        self.original.as_deref().unwrap_or(self.regex.as_str())
-    }
-
-    /// Returns the equivalent in the syntax of the `regex` crate, if the pattern needed a
-    /// translation. Agents older than 0.19.0 can compile only that form.
-    #[must_use]
-    pub fn translation(&self) -> Option<&str> {
-        self.original.is_some().then(|| self.regex.as_str())
+        &self.text
     }
 
     /// Returns whether the pattern matches anywhere in `subject`.

@@ -3,11 +3,10 @@ use super::{Pattern, go_syntax};
 const BYTES_MAX: usize = 256 * 1024;
 
 /// Checks the leftmost match of each pattern in its subject.
-fn check(cases: &[(&str, &str, Option<&str>)], is_translated: bool) {
+fn check(cases: &[(&str, &str, Option<&str>)]) {
     for &(text, subject, expected) in cases {
         let pattern = Pattern::new(text, BYTES_MAX).unwrap();
         assert_eq!(pattern.as_str(), text);
-        assert_eq!(pattern.translation().is_some(), is_translated, "{text}");
         let found = pattern.captures(subject).map(|groups| groups[0].to_owned());
         assert_eq!(found.as_deref(), expected, "{text}");
     }
@@ -43,19 +42,20 @@ fn go_syntax_has_its_meaning_in_go() {
         (r"{\s", "{\x0B", None),
         (r"{a\b", "{aé", Some("{a")),
     ];
-    check(&cases, true);
+    check(&cases);
 }
 
 #[test]
-fn syntax_of_the_regex_crate_keeps_its_meaning() {
+fn pattern_that_the_regex_crate_accepts_has_its_meaning_in_go_too() {
     let cases = [
-        (r"\w\d", "é٣", Some("é٣")),
-        (r"[a-c&&b]", "a&b", Some("b")),
-        (r"[a[b]]", "a]", Some("a")),
-        (r"\<a", "<a", Some("a")),
-        (r"(?x) a{ 2 }", "aa", Some("aa")),
+        (r"^\w{1,4}$", "café", None),
+        (r"^\w{1,8}$", "café", None),
+        (r"^\pL{4}$", "café", Some("café")),
+        (r"[a-c&&b]", "&b", Some("&")),
+        (r"[a[b]]", "a]", Some("a]")),
+        (r"\<a", "<a", Some("<a")),
     ];
-    check(&cases, false);
+    check(&cases);
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn error_quotes_the_original_text() {
         (r"a\E", "invalid escape sequence"),
         (r"(?<=a)", "invalid or unsupported Perl syntax"),
         (r"(?i-)", "invalid or unsupported Perl syntax"),
-        (r"(?x){id}", "invalid or unsupported Perl syntax"),
+        (r"(?x)a", "invalid or unsupported Perl syntax"),
         (r"(?P<a-b>c)", "invalid named capture"),
         (r"a|{2}", "missing argument to repetition operator"),
         (r"{a**", "invalid nested repetition operator"),
@@ -89,7 +89,7 @@ fn error_quotes_the_original_text() {
         (r"{(a{40}|b){40}", "invalid repeat count"),
         (r"{\p{Emoji}", "Unicode property value not found"),
         (r"{\pL{999}", "Compiled regex exceeds size limit of 262144 bytes"),
-        (r"(a{999}){999}", "Compiled regex exceeds size limit of 262144 bytes"),
+        (r"(a{999}){999}", "invalid repeat count"),
         (r"{((((((((a))))))))", "exceed the maximum number of nested parentheses/brackets (8)"),
     ];
     for (text, reason) in cases {

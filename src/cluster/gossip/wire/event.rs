@@ -7,12 +7,10 @@ use serde::{Deserialize, Serialize};
 /// The wire format of a `UserEvent`. Filters remain strings, so that agents can forward an event
 /// without compiling them.
 ///
-/// The fields `node`, `service` and `tag` hold a pattern's translation if it has one, because
-/// agents older than 0.19.0 drop an event with a pattern that they cannot compile. Those agents
-/// omit the `original_…` fields when they forward an event, which changes only how it is listed.
+/// Version 0.19.0 may put a translation of a pattern into `node`, `service` or `tag`, and the pattern
+/// itself into the `original_…` field.
 ///
-/// It must not have a field named `n`: versions that predate user events would then mistake it for
-/// a `MemberBroadcast` instead of dropping it.
+/// It must not have a field named `n`, or it would be mistaken for a `MemberBroadcast`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::gossip) struct WireUserEvent {
     #[serde(rename = "e")]
@@ -40,18 +38,17 @@ pub(in crate::gossip) struct WireUserEvent {
 impl WireUserEvent {
     pub(in crate::gossip) fn new(event: &UserEvent) -> Self {
         let UserEvent { id, name, payload, filter, lamport_time } = event;
-        let [node, service, tag] = filter.translations();
         Self {
             id: *id,
             lamport_time: *lamport_time,
             name: name.clone(),
             payload: Bytes::copy_from_slice(payload),
-            node: node.unwrap_or(filter.node()).to_owned(),
-            service: service.unwrap_or(filter.service()).to_owned(),
-            tag: tag.unwrap_or(filter.tag()).to_owned(),
-            original_node: node.map(|_| filter.node().to_owned()),
-            original_service: service.map(|_| filter.service().to_owned()),
-            original_tag: tag.map(|_| filter.tag().to_owned()),
+            node: filter.node().to_owned(),
+            service: filter.service().to_owned(),
+            tag: filter.tag().to_owned(),
+            original_node: None,
+            original_service: None,
+            original_tag: None,
         }
     }
 
@@ -84,19 +81,19 @@ mod tests {
     use super::WireUserEvent;
 
     #[test]
-    fn older_agents_receive_patterns_that_they_can_compile() {
-        let filter = EventFilter::new(r"^[\w-.]+$", "web", "{id}").unwrap();
-        let sent = WireUserEvent::new(&UserEvent::new(1, "e", Vec::new(), filter).unwrap());
-        assert_eq!(
-            [&sent.node, &sent.service, &sent.tag],
-            [r"^[[:word:]\-\.]+$", "web", r"\{id\}"]
-        );
+    fn original_pattern_takes_precedence_over_its_translation() {
+        let filter = EventFilter::new("", "web", "").unwrap();
+        let sent = WireUserEvent {
+            node: r"(?-u:\b)\{".to_owned(),
+            original_node: Some(r"\b{".to_owned()),
+            ..WireUserEvent::new(&UserEvent::new(1, "e", Vec::new(), filter).unwrap())
+        };
         let filter = WireUserEvent::decode(&sent.encode()).unwrap().to_event().unwrap().filter;
-        assert_eq!([filter.node(), filter.service(), filter.tag()], [r"^[\w-.]+$", "web", "{id}"]);
+        assert_eq!([filter.node(), filter.service()], [r"\b{", "web"]);
     }
 
     #[test]
-    fn largest_event_with_translations_can_be_broadcast() {
+    fn largest_event_can_be_broadcast() {
         let text = "{".repeat(40);
         let filter = EventFilter::new(&text, &text, &text).unwrap();
         let create = |bytes| UserEvent::new(u128::MAX, "e", vec![0; bytes], filter.clone()).ok();

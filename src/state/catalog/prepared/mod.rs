@@ -108,11 +108,14 @@ impl CompiledQuery {
         Self { query, form }
     }
 
+    fn template_error(&self) -> Option<&TemplateError> {
+        let QueryForm::Template(template) = &self.form else { return None };
+        (**template).as_ref().err()
+    }
+
     /// Returns why the query cannot find local instances, whatever the catalog contains.
     fn unusable_reason(&self) -> Option<String> {
-        if let QueryForm::Template(template) = &self.form
-            && let Err(error) = &**template
-        {
+        if let Some(error) = self.template_error() {
             return Some(format!("cannot run: {error}"));
         }
         let scope = self.query.service.unsupported_scope()?;
@@ -147,6 +150,11 @@ impl Catalog {
     /// Returns all prepared queries, ordered by ID.
     pub fn prepared_queries(&self) -> impl Iterator<Item = &Arc<PreparedQuery>> {
         self.prepared_queries.values().map(|prepared| &prepared.query)
+    }
+
+    /// Returns the stored queries whose template this version cannot compile.
+    pub fn invalid_templates(&self) -> impl Iterator<Item = (&PreparedQuery, &TemplateError)> {
+        self.prepared_queries.values().filter_map(|it| Some((&*it.query, it.template_error()?)))
     }
 
     /// Returns a one-line warning for each query that this version stores but cannot run. The API

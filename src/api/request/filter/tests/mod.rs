@@ -307,8 +307,8 @@ fn limits_are_enforced_early() {
             &joined(FILTER_COMPARISONS_MAX + 1),
             &matched(17),
             &long,
-            // Nested repetitions exceed the regex size limit.
-            "Node.ID matches `(((a{99}){99}){99}){99}`",
+            // A repeated Unicode class exceeds the regex size limit.
+            r"Node.ID matches `\pL{999}`",
             &format!("Node.ID matches `{}a{}`", "(".repeat(100), ")".repeat(100)),
         ],
         &expect![[r#"
@@ -320,7 +320,7 @@ fn limits_are_enforced_early() {
             fault: 1:8193 (8192): the filter has more than 512 comparisons
             fault: the filter has more than 16 regular expressions
             fault: the filter is 16395 bytes long, the maximum is 16384
-            fault: Failed to compile regular expression "(((a{99}){99}){99}){99}": error parsing regexp: Compiled regex exceeds size limit of 262144 bytes: `(((a{99}){99}){99}){99}`
+            fault: Failed to compile regular expression "\\pL{999}": error parsing regexp: Compiled regex exceeds size limit of 262144 bytes: `\pL{999}`
             fault: Failed to compile regular expression "((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((a))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))": error parsing regexp: exceed the maximum number of nested parentheses/brackets (64): `((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((a))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))))`"#]],
     );
 }

@@ -97,12 +97,6 @@ impl EventFilter {
         pattern_str(self.tag.as_ref())
     }
 
-    /// Returns the [`Pattern::translation`] of the node, service and tag patterns.
-    #[must_use]
-    pub fn translations(&self) -> [Option<&str>; 3] {
-        [&self.node, &self.service, &self.tag].map(|pattern| pattern.as_ref()?.translation())
-    }
-
     #[must_use]
     pub fn matches_node(&self, name: &str) -> bool {
         self.node.as_ref().is_none_or(|pattern| pattern.is_match(name))
@@ -155,11 +149,10 @@ impl UserEvent {
 
     /// Returns the size in bytes that the event would have in Consul's gossip (Serf). There the
     /// name is encoded twice, in Serf's envelope and in Consul's payload, and the other fields add
-    /// `FRAME_BYTES`. The translation of a pattern counts too, because it is also gossiped.
+    /// `FRAME_BYTES`.
     fn serf_message_size(&self) -> usize {
         let filter = [self.filter.node(), self.filter.service(), self.filter.tag()];
-        let translations = self.filter.translations().into_iter().flatten();
-        let non_empty = filter.into_iter().chain(translations).filter(|text| !text.is_empty());
+        let non_empty = filter.into_iter().filter(|text| !text.is_empty());
         let filters: usize = non_empty.map(|text| text.len() + FILTER_FRAME_BYTES).sum();
         self.name.len() * 2 + self.payload.len() + filters + FRAME_BYTES
     }

@@ -267,7 +267,7 @@ fn queries_that_cannot_run_are_named() {
 #[test]
 fn queries_for_peers_are_saved_with_a_guard() {
     let lines = r#"7 {"ID": "@1", "Name": "a", "Service": {"Service": "web", "Peer": "other"}}
-        7 {"ID": "@2", "Name": "b", "Template": {"Type": "name_prefix_match", "Regexp": "(?x)b"}, "Service": {"Service": "web", "SamenessGroup": "all"}}
+        7 {"ID": "@2", "Name": "b", "Template": {"Type": "name_prefix_match", "Regexp": "b"}, "Service": {"Service": "web", "SamenessGroup": "all"}}
         7 {"ID": "@3", "Name": "c", "Service": {"Service": "web", "Namespace": "default"}}"#;
     let (catalog, _) = load(&mut build_state_file(lines).as_slice(), RULE_PARSER).unwrap();
     let service =

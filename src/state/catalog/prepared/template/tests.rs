@@ -209,8 +209,8 @@ fn invalid_regexps_are_rejected() {
         CompiledTemplate::compile(&query).unwrap_err().to_string()
     };
     expect!["Bad Regexp: error parsing regexp: missing closing ): `(`"].assert_eq(&error("("));
-    expect!["Bad Regexp: error parsing regexp: Compiled regex exceeds size limit of 262144 bytes: `((a{99}){99}){99}`"]
-        .assert_eq(&error("((a{99}){99}){99}"));
+    expect![r"Bad Regexp: error parsing regexp: Compiled regex exceeds size limit of 262144 bytes: `\pL{999}`"]
+        .assert_eq(&error(r"\pL{999}"));
     expect!["Bad Regexp: error parsing regexp: invalid or unsupported Perl syntax: `(?=a)`"]
         .assert_eq(&error("(?=a)"));
 }
