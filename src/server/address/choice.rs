@@ -154,7 +154,8 @@ impl<'a> AddressChoice<'a> {
         results.take(TEMPLATE_RESULTS_MAX)
     }
 
-    /// `bind_addr` may be lost too, although the template in `advertise_addr` has a new result.
+    /// Returns whether the agent could listen while it advertises `ip`. It cannot if the host has lost
+    /// `bind_addr` as well.
     fn can_listen_for(&self, ip: IpAddr) -> bool {
         self.config.bind_addr.is_unspecified() || {
             let mut config = self.config.clone();

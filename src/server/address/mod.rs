@@ -39,7 +39,9 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::choice::{AddressChoice, AddressHistory};
-use self::decision::{Action, AddressProbe, EARLIER_ADDRESSES_MAX, Observation, ProbeResults};
+use self::decision::{
+    Action, AddressProbe, Decision, EARLIER_ADDRESSES_MAX, Observation, ProbeResults,
+};
 pub(crate) use self::decision::{AddressState, SETTLING_TIME};
 use self::interfaces::HostInterfaces;
 use self::peers::Peers;
@@ -185,18 +187,18 @@ impl AddressMonitor {
                 results,
             };
             match self.state.decide(observation) {
-                Ok(action) => return Some((action, interfaces)),
-                Err(AddressProbe::Listen(ip)) => {
+                Decision::Act(action) => return Some((action, interfaces)),
+                Decision::Probe(AddressProbe::Listen(ip)) => {
                     results.listens.push((ip, self.listen(ip, &interfaces).await));
                 }
-                Err(AddressProbe::Connect(ip)) => {
+                Decision::Probe(AddressProbe::Connect(ip)) => {
                     // The other servers may have been renumbered too.
                     let own = interfaces.find(ip).zip(self.state.origin());
                     let accepts_clients = self.config.server
                         && own.is_some_and(|(own, origin)| origin.includes(&own));
                     results.connects.push((ip, peers.connect_from(ip, accepts_clients).await));
                 }
-                Err(AddressProbe::Callback(ip)) => {
+                Decision::Probe(AddressProbe::Callback(ip)) => {
                     results.callbacks.push((ip, peers.request_callback(ip).await));
                 }
             }

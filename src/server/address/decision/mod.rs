@@ -36,10 +36,14 @@ enum Status {
     Sound,
     /// The address has no carrier, but another agent has reached it, as on a bridge without ports.
     Routed,
-    /// The address works, but a better one has existed since this time.
-    Superseded(Duration),
-    /// The address has been gone, or has had no carrier, since this time.
-    Doubtful(Duration),
+    /// The address works, but a better one exists, which the agent tests at this time.
+    Superseded {
+        test_at: Duration,
+    },
+    /// The address is gone or has no carrier. The agent waits for its return until this time.
+    Doubtful {
+        until: Duration,
+    },
     /// The address has no carrier, and no server responds. The whole network may be down.
     Unplugged,
     /// The address is lost, but the only voter cannot withdraw.
@@ -59,6 +63,20 @@ pub(super) struct Observation<'a> {
     /// The time since any fixed instant.
     pub(super) now: Duration,
     pub(super) results: &'a ProbeResults,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    Act(Action),
+    /// The decision depends on the result of this probe.
+    Probe(AddressProbe),
+}
+
+/// What the results of the probes so far say about an address.
+enum Finding {
+    Usable,
+    Unusable(Obstacle),
+    Unknown(AddressProbe),
 }
 
 /// A request for the caller. It adds the result to [`ProbeResults`], and asks for the decision again.
@@ -133,27 +151,25 @@ impl AddressState {
         state
     }
 
-    /// Returns what the agent has to do, or the probe whose result is needed first.
-    pub(super) fn decide(&mut self, host: Observation<'_>) -> Result<Action, AddressProbe> {
+    pub(super) fn decide(&mut self, host: Observation<'_>) -> Decision {
         let own = host.choice.interfaces.find(self.advertised);
         self.update_origin(own);
-        let Some(origin) = self.origin.clone() else { return Ok(Action::Stay) };
+        let Some(origin) = self.origin.clone() else { return Decision::Act(Action::Stay) };
         let has_carrier = own.is_some_and(|it| it.has_carrier);
+        let doubtful = Status::Doubtful { until: host.now + SETTLING_TIME };
         match (self.status, own) {
             (Status::Withdrawn | Status::Unverified, _) if host.is_only_voter => {
-                Ok(self.stay(own.map_or(Status::Doubtful(host.now), |_| Status::Sound)))
+                self.stay(if own.is_some() { Status::Sound } else { doubtful })
             }
-            (Status::Withdrawn, _) if has_carrier => Ok(self.stay(Status::Sound)),
+            (Status::Withdrawn, _) if has_carrier => self.stay(Status::Sound),
             (Status::Withdrawn | Status::Unverified, _) => self.replace(host, &origin),
             (_, Some(own)) if has_carrier || host.is_only_voter => self.improve(host, &origin, own),
-            (Status::Routed, Some(_)) => Ok(Action::Stay),
-            (Status::Doubtful(since), _) if host.now < since + SETTLING_TIME => Ok(Action::Stay),
-            (Status::Doubtful(_) | Status::Unplugged | Status::Stranded, _) => {
+            (Status::Routed, Some(_)) => Decision::Act(Action::Stay),
+            (Status::Doubtful { until }, _) if host.now < until => Decision::Act(Action::Stay),
+            (Status::Doubtful { .. } | Status::Unplugged | Status::Stranded, _) => {
                 self.replace(host, &origin)
             }
-            (Status::Sound | Status::Routed | Status::Superseded(_), _) => {
-                Ok(self.stay(Status::Doubtful(host.now)))
-            }
+            (Status::Sound | Status::Routed | Status::Superseded { .. }, _) => self.stay(doubtful),
         }
     }
 
@@ -188,7 +204,7 @@ impl AddressState {
     }
 
     pub(super) fn is_working(&self) -> bool {
-        matches!(self.status, Status::Sound | Status::Routed | Status::Superseded(_))
+        matches!(self.status, Status::Sound | Status::Routed | Status::Superseded { .. })
     }
 
     /// Returns whether only a change of the interfaces can lead to another action.
@@ -211,23 +227,32 @@ impl AddressState {
         host: Observation<'_>,
         origin: &Origin,
         own: LocalAddress<'_>,
-    ) -> Result<Action, AddressProbe> {
+    ) -> Decision {
         let Some(better) = self.find_better(host.choice, origin, own) else {
-            return Ok(self.stay(Status::Sound));
+            return self.stay(Status::Sound);
         };
-        match self.status {
-            Status::Superseded(since) if host.now < since + SETTLING_TIME => Ok(Action::Stay),
-            // The test moves the sockets, although the old address is in use.
-            Status::Superseded(_) if host.connects(better)? => {
-                let is_same = |it: LocalAddress<'_>| it.interface == own.interface;
-                let is_familiar = host.choice.interfaces.find(better).is_some_and(is_same)
-                    || self.is_known(better);
-                Ok(match self.test(host, better, is_familiar)? {
-                    Ok(()) => self.move_to(better),
-                    Err(_) => self.stay(Status::Superseded(host.now + RETRY_DELAY)),
-                })
+        let settled_at = host.now + SETTLING_TIME;
+        let Status::Superseded { test_at } = self.status else {
+            return self.stay(Status::Superseded { test_at: settled_at });
+        };
+        if host.now < test_at {
+            return Decision::Act(Action::Stay);
+        }
+        // The full test moves the sockets although the old address is in use, so connect first.
+        match host.test_connection(better) {
+            Finding::Usable => {}
+            Finding::Unusable(_) => return self.stay(Status::Superseded { test_at: settled_at }),
+            Finding::Unknown(probe) => return Decision::Probe(probe),
+        }
+        let is_same = |it: LocalAddress<'_>| it.interface == own.interface;
+        let is_familiar =
+            host.choice.interfaces.find(better).is_some_and(is_same) || self.is_known(better);
+        match self.test(host, better, is_familiar) {
+            Finding::Usable => self.move_to(better),
+            Finding::Unusable(_) => {
+                self.stay(Status::Superseded { test_at: settled_at + RETRY_DELAY })
             }
-            _ => Ok(self.stay(Status::Superseded(host.now))),
+            Finding::Unknown(probe) => Decision::Probe(probe),
         }
     }
 
@@ -252,41 +277,47 @@ impl AddressState {
     }
 
     /// Tries the original interface, then whether the address works after all, then other interfaces.
-    fn replace(&mut self, host: Observation<'_>, origin: &Origin) -> Result<Action, AddressProbe> {
+    fn replace(&mut self, host: Observation<'_>, origin: &Origin) -> Decision {
         let replacements = host.choice.replacements(self.advertised);
         let mut obstacle = None;
         if let Some(ip) = self.select(host.choice, &replacements, |it| origin.includes(it)) {
-            match self.test(host, ip, self.advertised == origin.address || self.is_known(ip))? {
-                Ok(()) => return Ok(self.move_to(ip)),
-                Err(reason) => obstacle = Some(reason),
+            match self.test(host, ip, self.advertised == origin.address || self.is_known(ip)) {
+                Finding::Usable => return self.move_to(ip),
+                Finding::Unusable(reason) => obstacle = Some(reason),
+                Finding::Unknown(probe) => return Decision::Probe(probe),
             }
         }
         let own = host.choice.interfaces.find(self.advertised);
-        let is_in_doubt = matches!(self.status, Status::Doubtful(_) | Status::Unplugged);
+        let is_in_doubt = matches!(self.status, Status::Doubtful { .. } | Status::Unplugged);
         // A callback to an address that has just gone would only delay the withdrawal.
         if own.is_some() || !is_in_doubt {
-            match (host.verify(self.advertised)?, self.status) {
-                (Ok(()), _) => return Ok(self.confirm(own)),
-                (Err(Obstacle::Isolated(_)), _) if is_in_doubt => {
-                    return Ok(self.stay(Status::Unplugged));
+            match (host.test_callback(self.advertised), self.status) {
+                (Finding::Usable, _) => return self.confirm(own),
+                (Finding::Unknown(probe), _) => return Decision::Probe(probe),
+                (Finding::Unusable(Obstacle::Isolated(_)), _) if is_in_doubt => {
+                    return self.stay(Status::Unplugged);
                 }
-                (Err(_), Status::Unplugged) => {
-                    return Ok(self.stay(Status::Doubtful(host.now + PORT_DELAY)));
+                (Finding::Unusable(_), Status::Unplugged) => {
+                    return self
+                        .stay(Status::Doubtful { until: host.now + SETTLING_TIME + PORT_DELAY });
                 }
-                (Err(reason), Status::Unverified) => obstacle = obstacle.or(Some(reason)),
-                (Err(_), _) => {}
+                (Finding::Unusable(reason), Status::Unverified) => {
+                    obstacle = obstacle.or(Some(reason));
+                }
+                (Finding::Unusable(_), _) => {}
             }
         }
         if let Some(ip) = self.select(host.choice, &replacements, |it| !origin.includes(it)) {
-            match self.test(host, ip, false)? {
-                Ok(()) => return Ok(self.move_to(ip)),
-                Err(reason) => obstacle = obstacle.or(Some(reason)),
+            match self.test(host, ip, false) {
+                Finding::Usable => return self.move_to(ip),
+                Finding::Unusable(reason) => obstacle = obstacle.or(Some(reason)),
+                Finding::Unknown(probe) => return Decision::Probe(probe),
             }
         }
         if !self.is_withdrawn() {
             self.status = if host.is_only_voter { Status::Stranded } else { Status::Withdrawn };
         }
-        Ok(Action::Fail(obstacle.unwrap_or(match host.choice.config.address_rule() {
+        Decision::Act(Action::Fail(obstacle.unwrap_or(match host.choice.config.address_rule() {
             AddressRule::Literal(_) => Obstacle::Literal,
             _ if !host.choice.config.settings.follow_address_changes => Obstacle::Disabled,
             AddressRule::Automatic | AddressRule::Template(_) => Obstacle::NoReplacement,
@@ -294,22 +325,16 @@ impl AddressState {
     }
 
     /// Tests an address for a move. A familiar one is on the current interface, or has worked before.
-    fn test(
-        &self,
-        host: Observation<'_>,
-        ip: IpAddr,
-        is_familiar: bool,
-    ) -> Result<Result<(), Obstacle>, AddressProbe> {
+    fn test(&self, host: Observation<'_>, ip: IpAddr, is_familiar: bool) -> Finding {
         // After a start, the agent may not have found its peers yet.
         if !is_familiar && (host.has_peers || self.status == Status::Unverified) {
-            return host.verify(ip);
+            return host.test_callback(ip);
         }
         // Listen first. If all servers have new addresses, each waits until it reaches another.
-        Ok(match host.listen(ip)? {
-            Err(error) => Err(Obstacle::Unbound(error)),
-            Ok(()) if host.connects(ip)? => Ok(()),
-            Ok(()) => Err(Obstacle::Isolated(ip)),
-        })
+        match host.test_listening(ip) {
+            Finding::Usable => host.test_connection(ip),
+            other => other,
+        }
     }
 
     fn select(
@@ -331,7 +356,7 @@ impl AddressState {
     }
 
     /// Records that another agent has reached the advertised address.
-    fn confirm(&mut self, own: Option<LocalAddress<'_>>) -> Action {
+    fn confirm(&mut self, own: Option<LocalAddress<'_>>) -> Decision {
         if own.is_none() {
             self.origin = None;
             self.earlier.clear();
@@ -340,13 +365,13 @@ impl AddressState {
         self.stay(if lacks_carrier { Status::Routed } else { Status::Sound })
     }
 
-    fn stay(&mut self, status: Status) -> Action {
+    fn stay(&mut self, status: Status) -> Decision {
         let action = if self.is_withdrawn() { Action::Resume } else { Action::Stay };
         self.status = status;
-        action
+        Decision::Act(action)
     }
 
-    fn move_to(&mut self, ip: IpAddr) -> Action {
+    fn move_to(&mut self, ip: IpAddr) -> Decision {
         let left = std::mem::replace(&mut self.advertised, ip);
         if let Some(position) = self.earlier.iter().position(|it| *it == ip) {
             self.earlier.truncate(position);
@@ -355,35 +380,43 @@ impl AddressState {
             self.earlier.push(left);
         }
         self.status = Status::Sound;
-        Action::Move(ip)
+        Decision::Act(Action::Move(ip))
     }
 }
 
 impl Observation<'_> {
-    fn listen(&self, ip: IpAddr) -> Result<Result<(), String>, AddressProbe> {
-        find_result(&self.results.listens, ip).ok_or(AddressProbe::Listen(ip))
+    fn test_listening(&self, ip: IpAddr) -> Finding {
+        match find_result(&self.results.listens, ip) {
+            None => Finding::Unknown(AddressProbe::Listen(ip)),
+            Some(Ok(())) => Finding::Usable,
+            Some(Err(error)) => Finding::Unusable(Obstacle::Unbound(error)),
+        }
     }
 
-    /// Returns whether an address reaches the cluster, or need not.
-    fn connects(&self, ip: IpAddr) -> Result<bool, AddressProbe> {
+    /// Tests whether `ip` reaches the cluster, unless it need not.
+    fn test_connection(&self, ip: IpAddr) -> Finding {
         if self.is_only_voter || !self.has_peers {
-            return Ok(true);
+            return Finding::Usable;
         }
-        find_result(&self.results.connects, ip).ok_or(AddressProbe::Connect(ip))
+        match find_result(&self.results.connects, ip) {
+            None => Finding::Unknown(AddressProbe::Connect(ip)),
+            Some(true) => Finding::Usable,
+            Some(false) => Finding::Unusable(Obstacle::Isolated(ip)),
+        }
     }
 
     /// Tests whether another agent reaches this one at `ip`.
-    fn verify(&self, ip: IpAddr) -> Result<Result<(), Obstacle>, AddressProbe> {
-        if let Err(error) = self.listen(ip)? {
-            return Ok(Err(Obstacle::Unbound(error)));
+    fn test_callback(&self, ip: IpAddr) -> Finding {
+        match self.test_listening(ip) {
+            Finding::Usable => {}
+            other => return other,
         }
-        let is_reached =
-            match find_result(&self.results.callbacks, ip).ok_or(AddressProbe::Callback(ip))? {
-                CallbackOutcome::Unanswered => return Ok(Err(Obstacle::Isolated(ip))),
-                CallbackOutcome::Unreached => false,
-                CallbackOutcome::Reached => true,
-            };
-        Ok(if is_reached { Ok(()) } else { Err(Obstacle::Unreached(ip)) })
+        match find_result(&self.results.callbacks, ip) {
+            None => Finding::Unknown(AddressProbe::Callback(ip)),
+            Some(CallbackOutcome::Reached) => Finding::Usable,
+            Some(CallbackOutcome::Unreached) => Finding::Unusable(Obstacle::Unreached(ip)),
+            Some(CallbackOutcome::Unanswered) => Finding::Unusable(Obstacle::Isolated(ip)),
+        }
     }
 }
 

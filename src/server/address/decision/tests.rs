@@ -312,8 +312,10 @@ impl World {
     fn wait(&mut self, pauses: &[Duration], setup: &Setup) -> Verdict {
         for pause in pauses {
             let Some(agent) = self.agent.as_mut().filter(|it| !it.is_settled()) else { break };
-            if let Status::Superseded(since) | Status::Doubtful(since) = &mut agent.status {
-                *since = since.saturating_sub(*pause);
+            if let Status::Superseded { test_at: deadline } | Status::Doubtful { until: deadline } =
+                &mut agent.status
+            {
+                *deadline = deadline.saturating_sub(*pause);
             }
             self.decide(setup)?;
         }
@@ -333,8 +335,8 @@ impl World {
             let host =
                 Observation { choice, is_only_voter, has_peers, now: NOW, results: &results };
             match agent.decide(host) {
-                Ok(action) => break action,
-                Err(probe) => self.machine.run_probe(probe, setup.role, &mut results),
+                Decision::Act(action) => break action,
+                Decision::Probe(probe) => self.machine.run_probe(probe, setup.role, &mut results),
             }
         };
         self.data_dir = agent.history(choice).unwrap_or_else(|| self.data_dir.clone());
@@ -434,6 +436,6 @@ const EVENTS: [Event; 12] = [
     Event::Restart,
 ];
 
-const NOW: Duration = SETTLING_TIME;
+const NOW: Duration = Duration::ZERO;
 const SHORT_PAUSE: &[Duration] = &[Duration::from_secs(2)];
 const SETTLED: &[Duration] = &[Duration::MAX; 3];
