@@ -1,28 +1,18 @@
-//! Logs recursive deletes of keys, so that an operator can tell who deleted them and when.
+//! Logs recursive deletes of keys, so that an operator can see who deleted them and when.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use lictor_base::model::name::KvPrefix;
-use lictor_base::supervise::Throttle;
-use lictor_base::supervise::block_in_place;
-use lictor_base::util::rate::TokenBucket;
+use lictor_base::supervise::{LogThrottle, block_in_place};
 
 use crate::Api;
 use crate::request::call::ApiCall;
 
-pub(crate) struct DeletionLog {
-    throttle: Throttle,
-    /// The deletes that were not logged since the last line.
-    omitted: AtomicU64,
-}
+pub(crate) struct DeletionLog(LogThrottle);
 
 impl Default for DeletionLog {
     fn default() -> Self {
-        Self {
-            throttle: Throttle::new(TokenBucket::new(LINE_INTERVAL, BURST_LINES)),
-            omitted: 0.into(),
-        }
+        Self(LogThrottle::new(LINE_INTERVAL, BURST_LINES))
     }
 }
 
@@ -46,17 +36,13 @@ impl TreeDeletion {
     }
 
     pub(super) fn log(&self, api: &Api, call: &ApiCall) {
-        let DeletionLog { throttle, omitted } = &api.deletions;
-        if !throttle.try_take() {
-            omitted.fetch_add(1, Ordering::Relaxed);
-            return;
-        }
+        let Some(omitted) = api.deletions.0.admit() else { return };
         tracing::info!(
             prefix = self.prefix,
             keys = self.keys,
             accessor = api.services.tokens.token_accessor(&call.principal).map(tracing::field::display),
             agent = %call.origin_agent_node(&api.options),
-            omitted_before = Some(omitted.swap(0, Ordering::Relaxed)).filter(|count| 0 < *count),
+            omitted_before = Some(omitted).filter(|count| 0 < *count),
             "deleted all keys with a prefix"
         );
     }

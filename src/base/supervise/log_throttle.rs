@@ -1,29 +1,46 @@
 //! Limits how often a recurring event is logged.
 
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use crate::supervise::Throttle;
+use crate::util::rate::TokenBucket;
 
-use crate::util::lock::lock;
-
-/// Allows at most one log line per interval.
-#[derive(Debug, Default)]
-pub struct LogThrottle(Mutex<Option<Instant>>);
+/// Limits the rate of one kind of log line, and counts the omitted ones. The default allows one line
+/// every ten seconds.
+#[derive(Debug)]
+pub struct LogThrottle {
+    throttle: Throttle,
+    omitted: AtomicU64,
+}
 
 impl LogThrottle {
-    /// Returns whether a line may be logged now, and if so starts the next interval.
-    pub fn should_log(&self) -> bool {
-        let mut logged = lock(&self.0);
-        let is_due = logged.is_none_or(|logged| INTERVAL <= logged.elapsed());
-        if is_due {
-            *logged = Some(Instant::now());
+    /// Allows `burst` lines at once, and then one per `interval`.
+    #[must_use]
+    pub fn new(interval: Duration, burst: u32) -> Self {
+        Self { throttle: Throttle::new(TokenBucket::new(interval, burst)), omitted: 0.into() }
+    }
+
+    /// Returns the number of lines omitted since the previous one, or `None` to omit this one too.
+    pub fn admit(&self) -> Option<u64> {
+        if self.throttle.try_take() {
+            return Some(self.omitted.swap(0, Ordering::Relaxed));
         }
-        is_due
+        self.omitted.fetch_add(1, Ordering::Relaxed);
+        None
+    }
+
+    /// Like [`Self::admit`], for a line that does not show the count.
+    pub fn should_log(&self) -> bool {
+        self.admit().is_some()
     }
 }
 
-const INTERVAL: Duration = Duration::from_secs(10);
+impl Default for LogThrottle {
+    fn default() -> Self {
+        Self::new(Duration::from_secs(10), 1)
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -34,9 +51,9 @@ mod tests {
         let throttle = LogThrottle::default();
         let mut logged = Vec::new();
         for second in 0..25 {
-            logged.extend(throttle.should_log().then_some(second));
+            logged.extend(throttle.admit().map(|omitted| (second, omitted)));
             tokio::time::advance(Duration::from_secs(1)).await;
         }
-        assert_eq!(logged, [0, 10, 20]);
+        assert_eq!(logged, [(0, 0), (10, 9), (20, 9)]);
     }
 }

@@ -25,7 +25,7 @@ use lictor_base::model::report::audit::{
 };
 use lictor_base::model::report::history::{Author, ChangeSource};
 use lictor_base::model::time::Now;
-use lictor_base::supervise::Throttle;
+use lictor_base::supervise::{LogThrottle, Throttle};
 use lictor_base::util::lock::lock;
 use lictor_base::util::rate::TokenBucket;
 use tokio::sync::Notify;
@@ -104,9 +104,7 @@ pub struct PendingAudit<'a> {
 
 struct CategoryQueue {
     queued: Mutex<QueuedRecords>,
-    log_throttle: Throttle,
-    /// The number of log lines that were omitted since the last one.
-    unlogged: Mutex<u64>,
+    log_throttle: LogThrottle,
 }
 
 impl Auditor {
@@ -119,8 +117,7 @@ impl Auditor {
     ) -> Self {
         let queues = AuditCategory::ALL.map(|_| CategoryQueue {
             queued: Mutex::default(),
-            log_throttle: Throttle::new(TokenBucket::new(LOG_LINE_INTERVAL, LOG_LINES_BURST)),
-            unlogged: Mutex::default(),
+            log_throttle: LogThrottle::new(LOG_LINE_INTERVAL, LOG_LINES_BURST),
         });
         let management_changes = Throttle::new(MANAGEMENT_CHANGES);
         Self { server, reader, tokens, clock, queues, queued: Notify::new(), management_changes }
@@ -329,11 +326,7 @@ impl Drop for PendingAudit<'_> {
 
 impl CategoryQueue {
     fn log(&self, record: &AuditRecord) {
-        if !self.log_throttle.try_take() {
-            *lock(&self.unlogged) += 1;
-            return;
-        }
-        let omitted = std::mem::take(&mut *lock(&self.unlogged));
+        let Some(omitted) = self.log_throttle.admit() else { return };
         let AuditRecord { caller, change, .. } = record;
         let node = change.node.as_ref().map(NodeName::as_str);
         tracing::info!(
