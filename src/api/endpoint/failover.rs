@@ -67,9 +67,7 @@ async fn confirm_primary(api: Api, call: ApiCall) -> Result<Response, ApiError> 
 
 /// Responds with whether the instance had a hold. Its maintenance remains.
 async fn release_hold(api: Api, call: ApiCall) -> Result<Response, ApiError> {
-    let Ok(Some(target @ MaintenanceTarget::Instance(..))) = parse_explicit_target(&api, &call)
-    else {
-        call.require_local_datacenter(&api.options)?;
+    let Some(target @ MaintenanceTarget::Instance(..)) = parse_explicit_target(&api, &call)? else {
         return Err(ApiError::invalid("Must provide ?node and ?service"));
     };
     json(call.pretty, &end_and_await_checks(&api, &call, &target, MaintenanceKind::Failover).await?)

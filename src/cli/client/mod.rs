@@ -143,6 +143,8 @@ pub(super) struct AgentClient {
     /// Whether to add `?stale` to every GET request.
     stale: bool,
     datacenter: Option<String>,
+    /// Whether a write has already compared `datacenter` with the agent's.
+    is_datacenter_checked: Cell<bool>,
     /// Whether any response reported that ACLs filtered its results.
     is_filtered: Cell<bool>,
     /// Whether the last response was for a key prefix that the token may not read entirely.
@@ -211,6 +213,7 @@ impl AgentClient {
             endpoint,
             stale,
             datacenter,
+            is_datacenter_checked: false.into(),
             is_filtered,
             is_prefix_denied: false.into(),
         })
@@ -218,27 +221,34 @@ impl AgentClient {
 
     /// Sends a request and returns the response body. Any status other than 200 is an error.
     pub(super) fn fetch(&self, request: &ApiRequest<'_>) -> Result<Vec<u8>, CliError> {
-        if request.method != Method::GET && request.path.starts_with("/v1/agent/") {
-            self.require_local_datacenter()?;
+        let is_agent_write =
+            request.method != Method::GET && request.path.starts_with("/v1/agent/");
+        if is_agent_write && !self.is_datacenter_checked.get() {
+            match self.require_local_datacenter() {
+                // A token that may register services need not have `agent:read`.
+                Ok(()) | Err(CliError::HttpStatus { code: 403, .. }) => {}
+                Err(error) => return Err(error),
+            }
+            self.is_datacenter_checked.set(true);
         }
         self.block_on(self.send(request))?.into_body(request.context)
     }
 
     /// Refuses a `-datacenter` other than the agent's, for an action that would ignore the flag.
-    /// The check needs `agent:read`, and passes without it.
+    /// The check needs `agent:read`.
     pub(super) fn require_local_datacenter(&self) -> Result<(), CliError> {
         let Some(requested) = &self.datacenter else { return Ok(()) };
         let request = ApiRequest::get("Error querying Consul agent", "/v1/agent/self");
-        let local = self.try_fetch_json(&request).map(|it: AgentSelf| it.config.datacenter);
-        match local.filter(|local| !local.eq_ignore_ascii_case(requested)) {
-            Some(local) => Err(CliError::with_hint(
-                format!(
-                    "The agent belongs to {local}, and this command cannot reach other datacenters"
-                ),
-                format!("select an agent of {requested} with -http-addr or CONSUL_HTTP_ADDR"),
-            )),
-            None => Ok(()),
+        let local = self.fetch_json::<AgentSelf>(&request)?.config.datacenter;
+        if local.eq_ignore_ascii_case(requested) {
+            return Ok(());
         }
+        Err(CliError::with_hint(
+            format!(
+                "The agent belongs to {local}, and this command cannot reach other datacenters"
+            ),
+            format!("select an agent of {requested} with -http-addr or CONSUL_HTTP_ADDR"),
+        ))
     }
 
     /// Sends a request and returns the response body, or `None` if no key matches.

@@ -196,7 +196,9 @@ impl Authorizer {
     pub fn can_read_any_with_prefix(&self, kind: NamedResource, prefix: &[u8]) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::Rules(policy) => policy.allows_any_read_under_prefix(kind, prefix),
+            AuthorizerKind::Rules(policy) => {
+                policy.allows_any_under_prefix(kind, prefix, AccessLevel::Read)
+            }
         }
     }
 
@@ -204,7 +206,9 @@ impl Authorizer {
     pub fn can_write_any(&self, kind: NamedResource) -> bool {
         match &self.0 {
             AuthorizerKind::AllowAll => true,
-            AuthorizerKind::Rules(policy) => policy.allows_any_write(kind),
+            AuthorizerKind::Rules(policy) => {
+                policy.allows_any_under_prefix(kind, b"", AccessLevel::Write)
+            }
         }
     }
 

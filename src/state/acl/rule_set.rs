@@ -319,23 +319,17 @@ impl RuleSet {
             )
     }
 
-    /// Returns whether a rule or the default policy grants read access to some name with this prefix.
-    pub(in crate::acl) fn allows_any_read_under_prefix(
+    /// Returns whether a rule or the default policy grants `required` for some name with this prefix.
+    pub(in crate::acl) fn allows_any_under_prefix(
         &self,
         kind: NamedResource,
         prefix: &[u8],
+        required: AccessLevel,
     ) -> bool {
         let rules = self.rules_for_resource(kind);
         let inherited = rules.longest_prefix_access(prefix);
-        rules.access_levels_under(prefix).any(|access| AccessLevel::Read <= access)
-            || self.allows_by_rule_or_default(inherited, AccessLevel::Read, || None)
-    }
-
-    /// Returns whether a rule or the default policy grants write access to some resource of this kind.
-    pub(in crate::acl) fn allows_any_write(&self, kind: NamedResource) -> bool {
-        let rules = self.rules_for_resource(kind);
-        let mut levels = rules.access_levels_under(b"").chain(rules.longest_prefix_access(b""));
-        self.default == DefaultPolicy::Allow || levels.any(|access| access == AccessLevel::Write)
+        rules.access_levels_under(prefix).any(|access| access >= required)
+            || self.allows_by_rule_or_default(inherited, required, || None)
     }
 
     /// Checks access to a cluster-wide resource such as `operator` or `keyring`.

@@ -25,7 +25,7 @@ pub(super) fn enable(
     let mut request = flags.with_target(ApiRequest::put(ENABLE_CONTEXT, PATH, Vec::new()));
     let duration = flags.duration.map(|it| GoDuration(it).to_string());
     request.query.extend(duration.clone().map(|duration| ("for", Some(duration))));
-    let find_record = || find_own(client, flags, MaintenanceKind::Cluster);
+    let find_record = || fetch_own(client, flags).find(|it| it.kind == MaintenanceKind::Cluster);
     let before = duration.as_ref().and_then(|_| find_record());
     client.fetch(&request.with_param("reason", Some(flags.reason.clone()))).map_err(explain)?;
     let kept = before
@@ -53,8 +53,9 @@ pub(super) fn disable(
     let request = flags.wait.apply_to(request);
     let target = describe_target(flags);
     // A server of release 0.19 would release the hold instead.
-    let has_only_hold = find_own(client, flags, MaintenanceKind::Failover).is_some()
-        && find_own(client, flags, MaintenanceKind::Cluster).is_none();
+    let kinds: Vec<_> = fetch_own(client, flags).map(|it| it.kind).collect();
+    let has_only_hold =
+        kinds.contains(&MaintenanceKind::Failover) && !kinds.contains(&MaintenanceKind::Cluster);
     let explain = |error| explain_not_found(client, flags, error);
     if !has_only_hold && client.fetch_json(&request).map_err(explain)? {
         output.print_line(&format!("Maintenance is now disabled for {target}"))?;
@@ -85,15 +86,10 @@ pub(super) fn print_remaining(
     }
 }
 
-/// Returns the record of the target itself, as opposed to that of its node or its instances.
-fn find_own(
-    client: &AgentClient,
-    flags: &Flags,
-    kind: MaintenanceKind,
-) -> Option<MaintenanceReport> {
-    fetch_related(client, flags).into_iter().find(|it| {
-        it.kind == kind
-            && it.node.is_some() == flags.node.is_some()
+/// Returns the records of the target itself, as opposed to those of its node or its instances.
+fn fetch_own(client: &AgentClient, flags: &Flags) -> impl Iterator<Item = MaintenanceReport> {
+    fetch_related(client, flags).into_iter().filter(|it| {
+        it.node.is_some() == flags.node.is_some()
             && it.service_id.is_some() == flags.service.is_some()
     })
 }
