@@ -79,7 +79,7 @@
 //! | `ServiceDefinition`, `CheckDefinition` | a definition from a file or the agent API | `Service`, `Check`: the rows in the catalog |
 //! | `Probe` | how a check is run: a request, a script or a TTL | `Check`: its current result |
 //! | `View` | an immutable, published version of the catalog | `LocalView`: this agent's own services and checks |
-//! | `Excerpt` | the catalog's data about one service or node, which a client agent caches | `View`: on a client agent, the union of its excerpts |
+//! | `Excerpt` | the catalog's data about one service or node, which a client agent caches | `View`: on a client agent, all of its excerpts |
 //! | `Revision` | Consul's index (`X-Consul-Index`) | the index of a Raft log entry |
 //! | `Replica` | the catalog with its position in the Raft log | `View`: the part that readers see |
 //! | `Archive` | the content of a snapshot file | Raft's own snapshots, which stay in the data dir |

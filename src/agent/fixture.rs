@@ -18,10 +18,11 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_state::acl::AclsDisabled;
+use lictor_state::catalog::apply::CachedCatalog;
 use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::timeline::CatalogVersion;
 use lictor_state::catalog::view::ExcerptSet;
-use lictor_state::catalog::{Catalog, Command, Reply, View, apply};
+use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View, apply};
 use lictor_state::cluster::{
     ClusterStatus, LeaderContact, PeerChange, ProposeError, ProposeFuture, Proposer,
     ReadConsistency,
@@ -330,7 +331,7 @@ pub(crate) struct HarnessOptions<'a> {
     pub(crate) containers: crate::ContainerFeed,
     /// Defaults to `ScriptPolicy::Never`.
     pub(crate) script_policy: Option<ScriptPolicy>,
-    /// If set, the agent starts with this catalog as a client agent's cache.
+    /// If set, the agent starts with its node of this catalog in a client agent's cache.
     pub(crate) cache: Option<Catalog>,
     /// The cluster of an earlier agent. Defaults to a new one.
     pub(crate) cluster: Option<(Arc<FakeCluster>, ViewReader)>,
@@ -353,7 +354,12 @@ impl AgentHarness {
     pub(crate) fn try_start(setup: HarnessOptions<'_>) -> Result<Self, AgentError> {
         let (cluster, reader) = setup.cluster.unwrap_or_else(FakeCluster::start);
         if let Some(cache) = setup.cache {
-            let view = View::from_client_cache(cache, ExcerptSet::default());
+            let key = ExcerptKey::Node(node("n1"));
+            let excerpt = cache.collect_for_client_cache(&key, Revision(0));
+            let mut cache = CachedCatalog::default();
+            cache.advance_revision(excerpt.revision);
+            cache.replace_node(&node("n1"), excerpt.nodes.first());
+            let view = cache.view(ExcerptSet::default());
             cluster.state.lock().unwrap().1.publish_and_wake_all(view);
         }
         cluster.has_leader.store(!setup.is_leaderless, Ordering::SeqCst);

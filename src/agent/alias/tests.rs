@@ -7,6 +7,7 @@ use lictor_base::model::principal::Principal;
 use lictor_state::acl::{
     AccessLevel, Authorizer, DefaultPolicy, NamedResource, RuleSet, TokenError, TokenResolver,
 };
+use lictor_state::catalog::apply::CachedCatalog;
 use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, View};
 use lictor_state::publish::view_channel;
@@ -249,7 +250,7 @@ fn alias_keeps_its_status_until_its_node_is_cached() {
     let alias = alias_check("alias", Some("n2"), None);
     local::upsert_check(&mut local, alias, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
     local::set_check_result(&mut local, &check_id("alias"), HealthStatus::Passing, String::new());
-    let cache = View::from_client_cache(Catalog::default(), ExcerptSet::default());
+    let cache = CachedCatalog::default().view(ExcerptSet::default());
     assert!(!reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1"), &mut tokens()));
 }
 
@@ -265,7 +266,7 @@ fn alias_of_a_node_beyond_the_limit_is_critical() {
         local::set_check_result(&mut local, &check_id(&name), HealthStatus::Passing, String::new());
     }
     collect_aliased_remote_nodes(&local, &mut index, &node("n1"));
-    let cache = View::from_client_cache(Catalog::default(), ExcerptSet::default());
+    let cache = CachedCatalog::default().view(ExcerptSet::default());
     reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1"), &mut tokens());
     let critical = local.checks.values().filter(|check| check.status == HealthStatus::Critical);
     let outputs: Vec<_> = critical.map(|check| &check.output).collect();

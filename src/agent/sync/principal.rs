@@ -217,7 +217,10 @@ impl PrincipalSelector<'_> {
             return false;
         }
         WriteAuthorizer::resolve(self.tokens, principal).is_ok_and(|writer| {
-            writer.without_missing_rule_log().authorize(&self.view, command).is_ok()
+            writer
+                .without_missing_rule_log()
+                .authorize(&self.view.catalog_of_nodes(), command)
+                .is_ok()
         })
     }
 }

@@ -393,13 +393,23 @@ impl CatalogCache {
         key: &ExcerptKey,
         at_least: Revision,
     ) -> Result<SubscribeOutcome, RemoteQueryError> {
+        self.fetch_with_services(key, &BTreeSet::new(), at_least).await
+    }
+
+    /// Fetches `key`, and updates those of `services` that are cached.
+    pub(super) async fn fetch_with_services(
+        &self,
+        key: &ExcerptKey,
+        services: &BTreeSet<ServiceName>,
+        at_least: Revision,
+    ) -> Result<SubscribeOutcome, RemoteQueryError> {
         // A non-zero `at_least` follows a write. Then wait for the full timeout even if the servers
         // seem unreachable: one has just responded, and the caller must see its write.
         let fail_fast = at_least == Revision(0);
         self.shared
             .route
             .retry_with_backoff((FIRST_EXCERPT_TIMEOUT, fail_fast), || async {
-                let known = self.keys_and_revisions_to_request(key);
+                let known = self.keys_and_revisions_to_request(key, services);
                 let request = SubscribeRequest {
                     known,
                     at_least,
@@ -430,26 +440,18 @@ impl CatalogCache {
             .await
     }
 
-    /// Returns the cache keys to request when refreshing `key`, each with its cached revision.
-    /// `key` itself comes last.
-    ///
-    /// If `key` is a node, the cached services that run on it are included. An instance may have
-    /// moved to another node, and refreshing only the old node would leave its service without
-    /// instances.
-    fn keys_and_revisions_to_request(&self, key: &ExcerptKey) -> Vec<(ExcerptKey, Revision)> {
-        let view = self.shared.reader.load();
-        let node = match key {
-            ExcerptKey::Node(name) => view.node(name.folded()),
-            ExcerptKey::Service(_) | ExcerptKey::Token(_) => None,
-        };
-        let services = node.into_iter().flat_map(|node| node.services.values());
-        let services: BTreeSet<_> = services.map(|service| service.name.clone()).collect();
+    /// Returns the cached ones of `services` and then `key`, each with its cached revision.
+    fn keys_and_revisions_to_request(
+        &self,
+        key: &ExcerptKey,
+        services: &BTreeSet<ServiceName>,
+    ) -> Vec<(ExcerptKey, Revision)> {
         let state = lock(&self.shared.state);
         let with_revision = |key: ExcerptKey| {
             let known = state.excerpts.base_revision_for_request(&key);
             (key, known)
         };
-        let services = services.into_iter().map(ExcerptKey::Service).map(with_revision);
+        let services = services.iter().cloned().map(ExcerptKey::Service).map(with_revision);
         let cached = services.filter(|(_, known)| *known != Revision(0));
         cached.chain([with_revision(key.clone())]).collect()
     }

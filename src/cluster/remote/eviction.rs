@@ -33,7 +33,7 @@ impl CatalogCacheState {
         if !matches!(key, ExcerptKey::Service(_)) || self.excerpts.revision(key) != Revision(0) {
             return true;
         }
-        let bytes = excerpt.nodes.iter().map(estimate_bytes).sum();
+        let bytes = excerpt.nodes.iter().map(|it| estimate_bytes(key, it)).sum();
         let fits = bytes <= self.bytes_max / 100 || bytes <= self.available_bytes(now, shared);
         if fits {
             self.forwarded.remove(key);

@@ -5,8 +5,7 @@
 
 use lictor_base::model::number::Revision;
 use lictor_base::util::lock::lock;
-use lictor_state::catalog::excerpt::NodeExcerpt;
-use lictor_state::catalog::{Excerpt, ExcerptKey};
+use lictor_state::catalog::ExcerptKey;
 
 use crate::remote::CatalogCache;
 use crate::remote::message::SubscribeResponse;
@@ -47,7 +46,6 @@ impl CatalogCacheState {
     pub(super) fn compare_with_known_data(
         &self,
         key: &ExcerptKey,
-        excerpt: &Excerpt,
         response: &SubscribeResponse,
     ) -> ExcerptAge {
         if !self.is_ahead_of(response) {
@@ -58,35 +56,20 @@ impl CatalogCacheState {
         let is_outdated = match key {
             _ if server < self.excerpts.revision(key) => true,
             ExcerptKey::Token(_) => self.excerpts.revision(key) != Revision(0),
-            ExcerptKey::Node(name) => {
-                self.excerpts.has_node_newer_than(name, server)
-                    || store.has_node_newer_than(name, server)
-            }
+            ExcerptKey::Node(name) => store.has_node_newer_than(name, server),
             ExcerptKey::Service(name) => {
-                let view = self.excerpts.view();
-                let local = view.service(name.folded());
+                let nodes = self.excerpts.view().catalog_of_nodes();
+                let local = nodes.service(name.folded());
                 let is_unknown = local.is_none() && self.excerpts.revision(key) == Revision(0);
                 if is_unknown && server < store.known && store.is_known_absent(name) {
                     return ExcerptAge::Deleted;
                 }
+                // An agent must not deny an instance that it has just registered.
                 let mut instances = local.into_iter().flat_map(|it| it.instances.values());
                 server < self.prefetched_revision(key)
                     || instances.any(|it| server < it.service.modify_revision)
-                    || excerpt.nodes.iter().any(|node| self.contradicts(node, response))
             }
         };
         if is_outdated { ExcerptAge::Outdated } else { ExcerptAge::Usable }
-    }
-
-    /// Returns whether a server may list instances that are gone, which could leave their service
-    /// without any. A server with a leader will soon catch up, so any newer data rejects it.
-    fn contradicts(&self, listed: &NodeExcerpt, response: &SubscribeResponse) -> bool {
-        let name = &listed.node.name;
-        if response.age.is_none() {
-            return self.excerpts.has_node_newer_than(name, response.revision);
-        }
-        let view = self.excerpts.view();
-        response.revision < self.excerpts.revision(&ExcerptKey::Node(name.clone()))
-            && listed.services.iter().any(|it| view.instance(name, &it.id).is_none())
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::model::name::NodeName;
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::report::audit::{Credential, Requester};
@@ -29,7 +29,7 @@ pub struct RemoteProposer {
     cache: CatalogCache,
     /// The cache key of this agent's own node. It is fetched again after each write, so that the
     /// agent reads its own writes.
-    node: ExcerptKey,
+    node: NodeName,
     /// Lists the servers in the gossip pool.
     peers: Box<dyn Fn() -> Vec<RaftPeer> + Send + Sync>,
     /// How long a write waits for an available server.
@@ -83,7 +83,6 @@ impl RemoteProposer {
         peers: impl Fn() -> Vec<RaftPeer> + Send + Sync + 'static,
         hold_timeout: Duration,
     ) -> Self {
-        let node = ExcerptKey::Node(node);
         let map_principal = Box::new(Principal::clone);
         Self { cache, node, peers: Box::new(peers), hold_timeout, map_principal }
     }
@@ -108,6 +107,7 @@ impl RemoteProposer {
         let to_remote = |it: &Principal| RemotePrincipal::from(&(self.map_principal)(it));
         author.caller = author.caller.map(|it| to_remote(&(&it).into()));
         let is_idempotent = matches!(kind, ClientRequestKind::Renew(_));
+        let services = self.list_affected_services(&kind);
         let body = encode_message(&ClientRequest { principal: to_remote(principal), kind, author });
         let deadline = Instant::now() + self.hold_timeout;
         let backoff = |error| async move {
@@ -119,14 +119,24 @@ impl RemoteProposer {
         };
         let attempt = || self.send_to_current_server(&body, is_idempotent, deadline);
         let response = retry_write_while_safe(attempt, backoff).await?;
+        let node = ExcerptKey::Node(self.node.clone());
         if !self.cache.is_switching_cluster()
             && let Err(error) =
-                self.cache.fetch_at_least_revision(&self.node, response.revision).await
+                self.cache.fetch_with_services(&node, &services, response.revision).await
         {
             // The write itself succeeded, so only log the failed refresh.
             tracing::debug!(error = %error, "cannot refresh the catalog cache after a write");
         }
         Ok(response)
+    }
+
+    /// Returns the services whose answers a write of this agent can change.
+    fn list_affected_services(&self, kind: &ClientRequestKind) -> BTreeSet<ServiceName> {
+        let ClientRequestKind::Write(command) = kind else { return BTreeSet::new() };
+        let view = self.cache.reader().load_full();
+        let stored = view.node(self.node.folded()).into_iter().flat_map(|it| it.services.values());
+        let registered = command.registrations().filter_map(|it| it.service.as_ref());
+        stored.map(|it| &**it).chain(registered).map(|it| it.name.clone()).collect()
     }
 
     /// Sends the request once to the currently selected server. If that server is unavailable,

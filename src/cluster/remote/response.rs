@@ -83,8 +83,7 @@ impl CatalogCache {
                 last = Some(SubscribeOutcome::Cached);
                 continue;
             }
-            let age = (known == Revision(0))
-                .then(|| state.compare_with_known_data(&key, &excerpt, &answer));
+            let age = (known == Revision(0)).then(|| state.compare_with_known_data(&key, &answer));
             last = Some(match age {
                 Some(ExcerptAge::Outdated) => return None,
                 Some(ExcerptAge::Deleted) => SubscribeOutcome::Absent,

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::OutageBaseline;
@@ -158,63 +158,48 @@ impl CatalogCacheState {
         if self.excerpts.revision(key) != Revision(0) {
             return Some(SubscribeOutcome::Cached);
         }
-        let view = self.excerpts.view();
-        let store = &self.prefetcher.store;
-        let excerpt = match key {
-            // The prefetch lags behind the cached nodes, such as the agent's own. If they have a
-            // service that is newer than the prefetch, no other instance is known.
-            ExcerptKey::Service(name) if store.is_known_absent(name) => {
-                let service = view.service(name.folded())?;
-                if service.instances.values().any(|it| it.service.create_revision <= store.known) {
-                    // The DNS token cannot read the service, so it may have other instances.
-                    return None;
-                }
-                if service.may_have_standby() {
-                    // Its primary may be among the instances that are not known.
-                    return None;
-                }
-                let nodes = service.instances_by_node(|_| true).collect();
-                Excerpt { revision: PROVISIONAL, nodes, ..Excerpt::default() }
-            }
-            ExcerptKey::Service(name) => {
-                let mut excerpt = store.decode_service(name)?;
-                let is_superseded = |it: &NodeExcerpt| {
-                    excerpt.revision
-                        < self.excerpts.revision(&ExcerptKey::Node(it.node.name.clone()))
-                };
-                // Do not use the prefetched service if every node that it lists has newer cached
-                // data without that service. The instances may have moved, and an empty answer
-                // could be wrong.
-                if view.service(name.folded()).is_none() && excerpt.nodes.iter().all(is_superseded)
-                {
-                    return None;
-                }
-                // A pack lacks some fields. It must therefore change no cached node, and is replaced
-                // as soon as a server responds.
-                for packed in &mut excerpt.nodes {
-                    if let Some(cached) = view.node(packed.node.name.folded()) {
-                        packed.node = Arc::clone(&cached.node);
-                    }
-                }
-                Excerpt { revision: PROVISIONAL, ..excerpt }
-            }
+        let nodes = match key {
+            ExcerptKey::Service(name) => self.unpack_prefetched_service(name)?,
             // DNS clients look up the node names in SRV answers, so nodes must be available during
-            // an outage too. The entry built here lists no services, so give it the lowest
-            // revision, or it would override the instances of cached services.
+            // an outage too.
             ExcerptKey::Node(name) => {
-                let (node, mut checks) = match view.node(name.folded()) {
-                    Some(entry) => (Arc::clone(&entry.node), entry.node_checks.to_vec()),
-                    None => store.decode_node(name).map(|it| (it.node, it.checks))?,
-                };
-                checks.retain(|it| it.service.is_none());
-                let nodes = vec![NodeExcerpt { node, services: Vec::new(), checks }];
-                Excerpt { revision: PROVISIONAL, nodes, ..Excerpt::default() }
+                let cached = self.excerpts.find_node_in_services(name).cloned();
+                let mut node = cached.or_else(|| self.prefetcher.store.decode_node(name))?;
+                node.services.clear();
+                node.checks.retain(|it| it.service.is_none());
+                vec![node]
             }
             ExcerptKey::Token(_) => return None,
         };
+        // A pack lacks some fields, so the first response of a server replaces the entry.
+        let excerpt = Excerpt { revision: PROVISIONAL, nodes, ..Excerpt::default() };
         let outcome = self.apply_excerpt_to_cache(key, Revision(0), excerpt, now, shared);
         self.excerpts.mark_outdated_if_provisional(key);
         outcome
+    }
+
+    /// Returns the prefetched copy of a service, corrected by the cached nodes that are newer, such as
+    /// the agent's own. Returns `None` if an answer from the result could be wrong.
+    fn unpack_prefetched_service(&self, name: &ServiceName) -> Option<Vec<NodeExcerpt>> {
+        let store = &self.prefetcher.store;
+        let cached_nodes = self.excerpts.view().catalog_of_nodes();
+        let local = cached_nodes.service(name.folded());
+        if store.is_known_absent(name) {
+            let local = local?;
+            // If the service is older than the prefetch, the DNS token cannot read it. If it may have
+            // a standby, its primary may be among the instances that are not known.
+            let is_new =
+                local.instances.values().all(|it| store.known < it.service.create_revision);
+            return (is_new && !local.may_have_standby())
+                .then(|| local.instances_by_node(|_| true).collect());
+        }
+        let Excerpt { revision, mut nodes, .. } = store.decode_service(name)?;
+        let is_newer =
+            |node: &NodeName| revision < self.excerpts.revision(&ExcerptKey::Node(node.clone()));
+        nodes.retain(|it| !is_newer(&it.node.name));
+        nodes.extend(local.into_iter().flat_map(|it| it.instances_by_node(is_newer)));
+        // If no instance is left, they may all have moved.
+        (!nodes.is_empty()).then_some(nodes)
     }
 
     /// Moves the prefetched services from `response` into their store.

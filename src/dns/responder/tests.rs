@@ -160,8 +160,8 @@ fn cached_answers_follow_overlays_with_the_same_revision() {
     let without_node = |id| {
         let mut overlay = view.to_overlay(id);
         let node = NodeName::new(&format!("n{id}")).unwrap();
-        let removal = Deregistration { node, target: DeregistrationTarget::Node };
-        overlay_own_commands(&mut overlay, &[Command::Deregister(removal)], Now(0));
+        let removal = Deregistration { node: node.clone(), target: DeregistrationTarget::Node };
+        overlay_own_commands(&mut overlay, &node, &[Command::Deregister(removal)], Now(0));
         overlay
     };
     let bytes = build_query("web.service.consul", "A", &QueryOptions::default(), 7).unwrap();

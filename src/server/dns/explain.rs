@@ -10,9 +10,10 @@ use lictor_dns::responder::query::{EdnsOptions, QueryOptions};
 use lictor_dns::responder::upstream::PendingLookup;
 use lictor_dns::responder::{self, AnswerStats, IncomingQuery, QueryContext, QueryDisposition};
 use lictor_state::acl::Authorizer;
+use lictor_state::catalog::View;
+use lictor_state::catalog::apply::CachedCatalog;
 use lictor_state::catalog::selection::DnsProfile;
 use lictor_state::catalog::view::ExcerptSet;
-use lictor_state::catalog::{Catalog, View};
 
 use crate::dns::caller::DnsCaller;
 use crate::dns::fetch::FetchResults;
@@ -64,7 +65,7 @@ async fn fetch_from_servers(
     dns.token.fetch_unless_cached().await;
     // First refresh the cached services and nodes that the query needs, because they may lag behind
     // a very recent change.
-    let empty_view = View::from_client_cache(Catalog::default(), ExcerptSet::default());
+    let empty_view = CachedCatalog::default().view(ExcerptSet::default());
     let lookups = find_needed_lookups(dns, incoming, &results, Some(&empty_view));
     let keys = lookups.iter().filter_map(|lookup| match lookup {
         PendingLookup::Excerpt(key) => Some(key),

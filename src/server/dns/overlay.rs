@@ -151,7 +151,7 @@ impl DnsOverlay {
                     (registration.node_info, registration.service) = (None, None);
                 }
             }
-            overlay_own_commands(&mut view, &commands, clock::now());
+            overlay_own_commands(&mut view, &self.node, &commands, clock::now());
             if let Some(cache) = &self.cache {
                 view.cover_overlaid_services(|name| cache.is_service_known_absent(name));
             }
@@ -186,7 +186,10 @@ impl DnsOverlay {
             // Require a cached token: `down_policy` may accept an unknown one that the servers would refuse.
             self.tokens.fetch_token(&principal).is_none()
                 && WriteAuthorizer::resolve(&*self.tokens, &principal).is_ok_and(|writer| {
-                    writer.without_missing_rule_log().authorize(view, &command).is_ok()
+                    writer
+                        .without_missing_rule_log()
+                        .authorize(&view.catalog_of_nodes(), &command)
+                        .is_ok()
                 })
         };
         let service = service.as_ref().and_then(|service| local.services.get(&service.id));

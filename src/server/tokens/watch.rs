@@ -81,11 +81,11 @@ const DENIAL_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 #[test]
 fn timer_runs_only_until_the_token_expires() {
-    use lictor_base::model::number::Revision;
     use lictor_base::model::uuid_text::UuidText;
     use lictor_state::acl::TokenGrants;
     use lictor_state::acl::stored::ANONYMOUS_ACCESSOR;
-    use lictor_state::catalog::{Catalog, apply::update_cached_token_grants};
+    use lictor_state::catalog::apply::CachedCatalog;
+    use lictor_state::catalog::view::ExcerptSet;
 
     let grants = std::sync::Arc::new(TokenGrants {
         accessor: UuidText::new(ANONYMOUS_ACCESSOR).unwrap(),
@@ -94,10 +94,10 @@ fn timer_runs_only_until_the_token_expires() {
         is_management: false,
         expires: Some(Now(5_000)),
     });
-    let mut catalog = Catalog::default();
+    let mut cache = CachedCatalog::default();
     let secret = SecretHash::from_secret("s");
-    update_cached_token_grants(&mut catalog, Revision(1), secret, Some(&grants));
-    let view = View::new(catalog);
+    cache.replace_grants(secret, Some(grants));
+    let view = cache.view(ExcerptSet::default());
     let timeouts = [2_000, 5_000].map(|now| time_until_expiry(&view, secret, Now(now)));
     assert_eq!(timeouts, [Some(Duration::from_secs(3)), None]);
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use lictor_base::model::check::Check;
-use lictor_base::model::name::{CheckId, NodeName, ServiceId};
+use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::{Priority, Revision};
 use lictor_base::model::service::Service;
@@ -17,7 +17,7 @@ use lictor_base::model::service::Service;
 use crate::catalog::delta::ChangeLog;
 use crate::catalog::digest::LazyDigest;
 use crate::catalog::new_output::{OutputChanges, differs_only_in_output};
-use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry};
+use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry, ServiceIndex};
 
 impl Catalog {
     /// Inserts or replaces a node and updates its service instances.
@@ -76,36 +76,11 @@ impl Catalog {
             node_checks: Arc::clone(&entry.node_checks),
             service_checks: before.unwrap_or_default(),
         });
-        // Clone the node name from the catalog's entry instead of the argument, so that all
-        // instances on the node share one string allocation.
-        let name = service.name.clone();
-        let node = entry.node.name.clone();
         if let Some(ip) = service_ip(service) {
-            self.service_addresses.insert((ip, name.clone(), node.clone(), id.clone()));
+            // All instances on the node share the string of the catalog's entry.
+            self.service_addresses.insert((ip, service.name.clone(), entry.node.name.clone(), id));
         }
-        let key = (node, id);
-        let prioritized_instances = usize::from(service.priority != Priority::default());
-        if let Some(service_entry) = self.services.get_mut(&name) {
-            let service_entry = Arc::make_mut(service_entry);
-            service_entry.digest.add_instance(&instance);
-            service_entry.instances.insert(key.clone(), instance);
-            service_entry.prioritized_instances += prioritized_instances;
-            // The service name takes the letter case of the most recently registered instance.
-            service_entry.name = name;
-            service_entry.record_change(key, revision);
-        } else {
-            let instances = OrdMap::unit(key, instance);
-            let service_entry = ServiceEntry {
-                name: name.clone(),
-                instances,
-                prioritized_instances,
-                revision,
-                changes: ChangeLog::default(),
-                output_changes: OutputChanges::default(),
-                digest: LazyDigest::default(),
-            };
-            self.services.insert(name, Arc::new(service_entry));
-        }
+        put_instance(&mut self.services, instance, revision);
     }
 
     /// Removes a service instance. Its checks must already have been removed.
@@ -238,17 +213,7 @@ impl Catalog {
             let key = (ip, service.name.clone(), node.clone(), id.clone());
             self.service_addresses.remove(&key);
         }
-        let Some(service_entry) = self.services.get_mut(&service.name) else { return };
-        let service_entry = Arc::make_mut(service_entry);
-        let key = (node.clone(), id.clone());
-        if let Some(removed) = service_entry.instances.remove(&key) {
-            service_entry.digest.remove_instance(&removed);
-        }
-        service_entry.prioritized_instances -= usize::from(service.priority != Priority::default());
-        service_entry.record_change(key, revision);
-        if service_entry.instances.is_empty() {
-            self.services.remove(&service.name);
-        }
+        remove_instance(&mut self.services, &service.name, (node.clone(), id.clone()), revision);
     }
 
     /// Removes a node from the ID and address indexes.
@@ -260,6 +225,64 @@ impl Catalog {
             self.node_addresses.remove(&(ip, node.name.clone()));
         }
     }
+}
+
+/// Inserts or replaces an instance in the index of services.
+pub(in crate::catalog) fn put_instance(
+    services: &mut ServiceIndex,
+    instance: Arc<Instance>,
+    revision: Revision,
+) {
+    let name = instance.service.name.clone();
+    let key = (instance.node.name.clone(), instance.service.id.clone());
+    let Some(entry) = services.get_mut(&name).map(Arc::make_mut) else {
+        let entry = ServiceEntry {
+            name: name.clone(),
+            prioritized_instances: usize::from(has_priority(&instance)),
+            instances: OrdMap::unit(key, instance),
+            revision,
+            changes: ChangeLog::default(),
+            output_changes: OutputChanges::default(),
+            digest: LazyDigest::default(),
+        };
+        services.insert(name, Arc::new(entry));
+        return;
+    };
+    entry.take_instance(&key);
+    entry.digest.add_instance(&instance);
+    entry.prioritized_instances += usize::from(has_priority(&instance));
+    entry.instances.insert(key.clone(), instance);
+    // The service name takes the letter case of the most recently registered instance.
+    entry.name = name;
+    entry.record_change(key, revision);
+}
+
+/// Removes an instance from the index of services, and its service with the last one.
+pub(in crate::catalog) fn remove_instance(
+    services: &mut ServiceIndex,
+    name: &ServiceName,
+    key: (NodeName, ServiceId),
+    revision: Revision,
+) {
+    let Some(entry) = services.get_mut(name).map(Arc::make_mut) else { return };
+    entry.take_instance(&key);
+    entry.record_change(key, revision);
+    if entry.instances.is_empty() {
+        services.remove(name);
+    }
+}
+
+impl ServiceEntry {
+    fn take_instance(&mut self, key: &(NodeName, ServiceId)) {
+        if let Some(removed) = self.instances.remove(key) {
+            self.digest.remove_instance(&removed);
+            self.prioritized_instances -= usize::from(has_priority(&removed));
+        }
+    }
+}
+
+fn has_priority(instance: &Instance) -> bool {
+    instance.service.priority != Priority::default()
 }
 
 /// Describes a change of existing instances.

@@ -128,10 +128,11 @@ impl Catalog {
         excerpt
     }
 
-    /// Returns whether a node, its services or its checks changed after `cached_revision`.
+    /// Returns whether a node, its services or its checks changed after `cached_revision`, which
+    /// is 0 if nothing is cached.
     #[must_use]
     pub fn has_node_changed_since(&self, node: &NodeName, cached_revision: Revision) -> bool {
-        cached_revision < self.node_revision(node.folded())
+        cached_revision == Revision(0) || cached_revision < self.node_revision(node.folded())
     }
 }
 

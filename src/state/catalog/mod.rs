@@ -14,7 +14,8 @@
 //! that operators save. During a restore, the parts of a backup are *staged* in the catalog until
 //! one command swaps in the new state.
 //!
-//! A client agent's catalog contains only [`excerpt`]s, and its [`View`] records which ones.
+//! A client agent's catalog contains only [`excerpt`]s, and its [`View`] records which ones. Its
+//! services and its nodes are cached separately, so they need not agree.
 //!
 //! This module deliberately does not use tokio, hickory, clocks, randomness or hash maps.
 

@@ -43,7 +43,7 @@ pub struct Catalog {
     /// Maps node UUIDs to node names.
     pub(in crate::catalog) node_ids: OrdMap<String, NodeName>,
     /// Service instances, grouped by service name.
-    pub(in crate::catalog) services: OrdMap<ServiceName, Arc<ServiceEntry>>,
+    pub(in crate::catalog) services: ServiceIndex,
     /// Index of nodes by address, for reverse DNS lookups.
     pub(in crate::catalog) node_addresses: OrdSet<(IpAddr, NodeName)>,
     /// Index of the instances that have their own address, for reverse DNS lookups.
@@ -100,6 +100,8 @@ pub struct Catalog {
 }
 
 pub type NodeTable = OrdMap<NodeName, Arc<NodeEntry>>;
+
+pub(in crate::catalog) type ServiceIndex = OrdMap<ServiceName, Arc<ServiceEntry>>;
 
 /// The revision at which each table last changed, and other catalog-wide metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

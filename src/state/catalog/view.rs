@@ -13,12 +13,15 @@ use lictor_base::model::number::Revision;
 use crate::acl::stored::SecretHash;
 use crate::catalog::change_stamps::ChangeStamps;
 use crate::catalog::excerpt::ExcerptKey;
-use crate::catalog::state::Catalog;
+use crate::catalog::state::{Catalog, ServiceIndex};
 
 /// An immutable version of the catalog, which all readers share until the next one replaces it.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     pub(in crate::catalog) catalog: Catalog,
+    /// On a client agent, the instances on the nodes of `catalog`. Its own index has the cached
+    /// services instead.
+    pub(in crate::catalog) instances_of_nodes: ServiceIndex,
     coverage: ViewCoverage,
     /// Set when the view is published.
     pub stamps: ChangeStamps,
@@ -69,14 +72,31 @@ impl View {
 
     /// Creates a view of a client agent's cache. It can answer queries only about the services,
     /// nodes and tokens listed in `excerpts`.
+    pub(in crate::catalog) fn from_client_cache(
+        mut nodes: Catalog,
+        services: ServiceIndex,
+        excerpts: ExcerptSet,
+    ) -> Self {
+        let instances_of_nodes = std::mem::replace(&mut nodes.services, services);
+        Self { instances_of_nodes, ..Self::with_coverage(nodes, ViewCoverage::Excerpts(excerpts)) }
+    }
+
+    /// Returns a catalog in which the services have exactly the instances on the nodes, so that a
+    /// command can be applied to it. A client agent's view has no such guarantee, because its services
+    /// and its nodes are cached separately.
     #[must_use]
-    pub fn from_client_cache(catalog: Catalog, excerpts: ExcerptSet) -> Self {
-        Self::with_coverage(catalog, ViewCoverage::Excerpts(excerpts))
+    pub fn catalog_of_nodes(&self) -> Catalog {
+        let mut catalog = self.catalog.clone();
+        if !self.has_entire_catalog() {
+            catalog.services = self.instances_of_nodes.clone();
+        }
+        catalog
     }
 
     fn with_coverage(catalog: Catalog, coverage: ViewCoverage) -> Self {
         Self {
             catalog,
+            instances_of_nodes: ServiceIndex::new(),
             coverage,
             stamps: ChangeStamps::default(),
             overlay_id: 0,

@@ -1,42 +1,31 @@
-//! Merges excerpts into a client agent's partial catalog. An excerpt is a server's data about one
-//! service, node or ACL token. Performs no I/O.
-//!
-//! Excerpts overlap: a node can appear in its own excerpt and in those of several services. They
-//! may be from different revisions, and the newer one wins in a conflict.
+//! Stores the excerpts of a client agent's cache, each with its revision, its digest and its last use.
+//! An excerpt is a server's data about one service, node or ACL token. Performs no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::check::Check;
-use lictor_base::model::name::{NodeName, ServiceId};
+use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
-use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_state::acl::TokenGrants;
-use lictor_state::catalog::apply::InstanceChange;
+use lictor_state::catalog::apply::CachedCatalog;
 use lictor_state::catalog::delta::InstanceDelta;
 use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::reply::Changes;
 use lictor_state::catalog::view::{AccessFlag, ExcerptSet};
-use lictor_state::catalog::{Catalog, Excerpt, ExcerptKey, View, apply};
+use lictor_state::catalog::{Excerpt, ExcerptKey, View};
 
 use crate::remote::message::encode_message;
 use crate::remote::prefetch::PrefetchStore;
 
-/// The cached data (excerpt) of each subscribed service, node and token, and the partial catalog
-/// merged from it.
+/// The cached data (excerpt) of each subscribed service, node and token, and the catalog that readers see.
 #[derive(Default)]
 pub struct ExcerptStore {
-    catalog: Catalog,
+    catalog: CachedCatalog,
     names: ExcerptSet,
     entries: BTreeMap<ExcerptKey, CachedExcerpt>,
-    /// The keys of the entries that contain each node.
-    keys_by_node: BTreeMap<NodeName, BTreeSet<ExcerptKey>>,
-    /// The nodes that the entries contain, but the catalog omits because their ID has another name
-    /// there. Each has that ID.
-    hidden_nodes: BTreeMap<NodeName, String>,
     /// The estimated memory of the nodes in all entries.
     bytes: usize,
 }
@@ -134,22 +123,22 @@ impl ExcerptStore {
         let [removed, added] =
             [&before, &after].map(|nodes| nodes.values().map(|it| it.digest(key)).sum::<Digest>());
         cached.digest = cached.digest - removed + added;
-        let [freed, taken] =
-            [&before, &after].map(|nodes| nodes.values().map(estimate_bytes).sum::<usize>());
+        let [freed, taken] = [&before, &after]
+            .map(|nodes| nodes.values().map(|it| estimate_bytes(key, it)).sum::<usize>());
         cached.bytes = cached.bytes + taken - freed;
         self.bytes = self.bytes + taken - freed;
         let has_mismatch = excerpt.digest.is_some_and(|expected| cached.digest != expected);
         // If the complete data has not matched, another download would not match either.
         cached.is_outdated |= has_mismatch && base != Revision(0) && !cached.has_mismatch;
         cached.has_mismatch = has_mismatch;
-        Some(self.replace_nodes(key, [&before, &after], excerpt.revision))
+        Some(self.update_catalog(key, [&before, &after], excerpt.revision))
     }
 
     pub(super) fn remove(&mut self, key: &ExcerptKey) -> Changes {
         let Some(removed) = self.entries.remove(key) else { return Changes::default() };
         self.names.remove(key);
         self.bytes -= removed.bytes;
-        self.replace_nodes(key, [&removed.nodes, &BTreeMap::new()], Revision(0))
+        self.update_catalog(key, [&removed.nodes, &BTreeMap::new()], Revision(0))
     }
 
     /// Returns the revision of the cache entry for `key`, or zero if `key` is not cached.
@@ -213,10 +202,10 @@ impl ExcerptStore {
         self.entries.iter().map(|(key, cached)| (key.clone(), cached.base_revision())).collect()
     }
 
-    /// Returns whether an entry that describes the node has changed after `revision`.
-    pub(super) fn has_node_newer_than(&self, name: &NodeName, revision: Revision) -> bool {
-        revision < self.revision(&ExcerptKey::Node(name.clone()))
-            || self.versions_of_node(name).any(|(_, changed, _)| revision < changed)
+    /// Returns a node's data from the newest cached service that runs on it.
+    pub(super) fn find_node_in_services(&self, name: &NodeName) -> Option<&NodeExcerpt> {
+        let entries = self.entries.values().filter(|cached| cached.nodes.contains_key(name));
+        entries.max_by_key(|cached| cached.revision)?.nodes.get(name)
     }
 
     /// Returns whether an outage would need an entry, because the prefetch cannot replace it.
@@ -244,7 +233,7 @@ impl ExcerptStore {
 
     #[must_use]
     pub fn view(&self) -> View {
-        View::from_client_cache(self.catalog.clone(), self.names.clone())
+        self.catalog.view(self.names.clone())
     }
 
     /// Sets `accessed_at` to `now` for the cache entries that were read since the last call.
@@ -256,7 +245,7 @@ impl ExcerptStore {
         for cached in self.entries.values_mut().filter(|cached| cached.accessed.take()) {
             cached.accessed_at = now;
         }
-        self.advance_revision(Revision(0));
+        self.catalog.advance_revision(Revision(0));
     }
 
     pub(super) fn len(&self) -> usize {
@@ -282,167 +271,37 @@ impl ExcerptStore {
         entries.into_iter().map(|(key, _)| key.clone()).collect()
     }
 
-    /// Updates the index and the partial catalog for the nodes that have changed in the entry `key`.
-    fn replace_nodes(
+    /// Updates the readers' catalog for the nodes that have changed in the entry `key`.
+    fn update_catalog(
         &mut self,
         key: &ExcerptKey,
         [before, after]: [&BTreeMap<NodeName, NodeExcerpt>; 2],
         reported: Revision,
     ) -> Changes {
-        let revision = self.advance_revision(reported);
-        let mut changes = Changes::default();
-        for name in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
-            let change = InstanceChange { before: before.get(name), after: after.get(name) };
-            self.update_index(key, name, change);
-            // A node can have thousands of services, as for a Kubernetes cluster. Merging them all
-            // for each one would take quadratic time.
-            if let ExcerptKey::Service(service) = key
-                && self.keys_by_node.contains_key(name)
-                && !self.entries.contains_key(&ExcerptKey::Node(name.clone()))
-                && change.affects_only(service, &self.catalog)
-            {
-                changes.merge(change.apply(&mut self.catalog, revision));
-                continue;
+        self.catalog.advance_revision(reported);
+        match key {
+            ExcerptKey::Service(name) => {
+                self.catalog.replace_instances(name, before.values(), after.values())
             }
-            changes.merge(self.rebuild_node(name, revision));
-        }
-        // A restore or a rollback can undo a rename, and then the name with the older row remains.
-        let free = self.hidden_nodes.iter().filter(|(_, id)| self.catalog.node_by_id(id).is_none());
-        for name in free.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
-            changes.merge(self.rebuild_node(&name, revision));
-        }
-        changes.merge(self.rebuild_token_permissions(key));
-        changes
-    }
-
-    /// Replaces a node in the catalog with its data from all entries.
-    fn rebuild_node(&mut self, name: &NodeName, revision: Revision) -> Changes {
-        self.hidden_nodes.remove(name);
-        let merged = self.merge_node_from_cache_entries(name);
-        let owner = merged.as_ref().and_then(|it| self.catalog.node_by_id(&it.node.id));
-        let other = owner.map(|it| Arc::clone(&it.node)).filter(|it| it.name != *name);
-        let changes = apply::update_cached_node(&mut self.catalog, revision, name, merged.as_ref());
-        if let Some(other) = other {
-            let hidden =
-                if self.catalog.node(name.folded()).is_some() { &other.name } else { name };
-            self.hidden_nodes.insert(hidden.clone(), other.id.clone());
-        }
-        changes
-    }
-
-    fn update_index(&mut self, key: &ExcerptKey, name: &NodeName, change: InstanceChange<'_>) {
-        let keys = self.keys_by_node.entry(name.clone()).or_default();
-        if change.after.is_some() {
-            keys.insert(key.clone());
-        } else if keys.remove(key) && keys.is_empty() {
-            self.keys_by_node.remove(name);
-        }
-    }
-
-    /// Cached DNS answers are invalidated only when the local revision changes. Copying the server's
-    /// revision is not enough, because the updates of two entries may carry the same one.
-    fn advance_revision(&mut self, reported: Revision) -> Revision {
-        let revision = reported.max(Revision(self.catalog.table_revisions().applied.0 + 1));
-        apply::advance_cache_revision(&mut self.catalog, revision);
-        revision
-    }
-
-    /// Returns a node's data from each entry that contains it.
-    fn versions_of_node(
-        &self,
-        name: &NodeName,
-    ) -> impl Iterator<Item = (&ExcerptKey, Revision, &NodeExcerpt)> {
-        self.keys_by_node.get(name).into_iter().flatten().filter_map(move |key| {
-            let cached = self.entries.get(key)?;
-            Some((key, cached.revision, cached.nodes.get(name)?))
-        })
-    }
-
-    /// Updates a token's permissions in the catalog. Does nothing if `key` is not a token.
-    fn rebuild_token_permissions(&mut self, key: &ExcerptKey) -> Changes {
-        let ExcerptKey::Token(secret) = key else { return Changes::default() };
-        let grants = self.entries.get(key).and_then(|cached| cached.grants.as_ref());
-        let revision = self.catalog.table_revisions().applied;
-        apply::update_cached_token_grants(&mut self.catalog, revision, *secret, grants)
-    }
-
-    /// Merges a node's data from its own cache entry and from those of its services. Returns `None`
-    /// if the node no longer exists.
-    fn merge_node_from_cache_entries(&self, name: &NodeName) -> Option<NodeExcerpt> {
-        let reported = || self.versions_of_node(name);
-        let node_key = ExcerptKey::Node(name.clone());
-        let node_excerpt = self.entries.get(&node_key).and_then(|cached| cached.nodes.get(name));
-        let (_, newest_revision, newest) = reported().max_by_key(|(_, revision, _)| *revision)?;
-        if node_excerpt.is_none() && newest_revision < self.revision(&node_key) {
-            return None;
-        }
-        let mut services: BTreeMap<&ServiceId, (Revision, &NodeExcerpt, &Arc<Service>)> =
-            BTreeMap::new();
-        for (key, revision, node) in reported() {
-            for service in &node.services {
-                // A service instance can be listed in two cache entries: its node's and its
-                // service's. `other` is the revision of the entry that this loop iteration is not
-                // reading. If that entry is newer, it decides whether the instance exists.
-                let other = match key {
-                    ExcerptKey::Service(_) | ExcerptKey::Token(_) => self.revision(&node_key),
-                    ExcerptKey::Node(_) => {
-                        self.revision(&ExcerptKey::Service(service.name.clone()))
-                    }
-                };
-                let base = services.get(&service.id).map_or(Revision(0), |(base, ..)| *base);
-                if other <= revision && base <= revision {
-                    services.insert(&service.id, (revision, node, service));
-                }
+            ExcerptKey::Node(name) => self.catalog.replace_node(name, after.get(name)),
+            ExcerptKey::Token(secret) => {
+                let grants = self.entries.get(key).and_then(|cached| cached.grants.clone());
+                self.catalog.replace_grants(*secret, grants)
             }
         }
-        let mut checks = BTreeMap::new();
-        for (_, revision, node) in reported() {
-            let is_current = |check: &&Arc<Check>| {
-                let source =
-                    check.service.as_ref().map_or(Some(newest), |it| Some(services.get(&it.id)?.1));
-                source.is_some_and(|source| std::ptr::eq(source, node))
-            };
-            for check in node.checks.iter().filter(is_current) {
-                // A check that has moved to another service is in two entries.
-                if checks.get(&check.id).is_none_or(|(base, _)| *base <= revision) {
-                    checks.insert(&check.id, (revision, check));
-                }
-            }
-        }
-        let full: BTreeMap<_, _> =
-            node_excerpt.iter().flat_map(|it| &it.checks).map(|it| (&it.id, it)).collect();
-        let checks = checks
-            .into_iter()
-            .map(|(id, (_, check))| restore_check_notes_and_output(check, full.get(id).copied()));
-        Some(NodeExcerpt {
-            node: Arc::clone(&newest.node),
-            checks: checks.collect(),
-            services: services.values().map(|(_, _, service)| Arc::clone(service)).collect(),
-        })
     }
 }
 
-/// Fills in a check's notes, output, definition and settings from the cached data of its node. The
-/// cached data of a service omits these fields.
-fn restore_check_notes_and_output(check: &Arc<Check>, full: Option<&Arc<Check>>) -> Arc<Check> {
-    let Some(full) = full else { return Arc::clone(check) };
-    if full.modify_revision == check.modify_revision {
-        return Arc::clone(full);
-    }
-    let Check { notes, output, definition, settings, .. } = (**full).clone();
-    // New output advances the revision only in the data of the node.
-    let modify_revision = full.modify_revision.max(check.modify_revision);
-    Arc::new(Check { notes, output, definition, settings, modify_revision, ..(**check).clone() })
+/// Only a node's own entry adds it to the tables of nodes, so no service is charged for that.
+pub(super) fn estimate_bytes(key: &ExcerptKey, node: &NodeExcerpt) -> usize {
+    let objects = node.services.len() + usize::from(matches!(key, ExcerptKey::Node(_)));
+    objects * OBJECT_OVERHEAD_BYTES + encode_message(node).len()
 }
 
-pub(super) fn estimate_bytes(node: &NodeExcerpt) -> usize {
-    (1 + node.services.len()) * OBJECT_OVERHEAD_BYTES + encode_message(node).len()
-}
-
-/// The memory that the indexes need for a node or an instance, beside its data.
+/// The memory that the rows and indexes of a node or an instance need, beside its data.
 const OBJECT_OVERHEAD_BYTES: usize = 2_048;
 
-/// The lowest revision, with which outdated data loses every conflict. It does not identify such data:
+/// The lowest revision, which every server can replace. It does not identify outdated data:
 /// the servers also report it for what has never been written, such as the anonymous token.
 pub(super) const PROVISIONAL: Revision = Revision(1);
 

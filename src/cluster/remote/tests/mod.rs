@@ -16,7 +16,7 @@ mod eviction;
 
 mod cluster_switch;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -280,10 +280,14 @@ impl TestClientAgent {
     fn format_services(&self) -> String {
         let view = self.cache.reader().load_full();
         let mut output = String::new();
-        for entry in view.services() {
-            let covered =
-                if view.can_answer_for_service(entry.name.folded()) { "" } else { " (in part)" };
-            write!(output, "{}{covered}:", entry.name).unwrap();
+        let nodes = view.catalog_of_nodes();
+        let names: BTreeSet<_> =
+            view.services().chain(nodes.services()).map(|it| &it.name).collect();
+        for name in names {
+            let is_cached = view.can_answer_for_service(name.folded());
+            let catalog: &Catalog = if is_cached { &view } else { &nodes };
+            let Some(entry) = catalog.service(name.folded()) else { continue };
+            write!(output, "{name}{}:", if is_cached { "" } else { " (in part)" }).unwrap();
             for ((node, _), instance) in &entry.instances {
                 write!(output, " {node} {}", instance.status()).unwrap();
             }
@@ -380,7 +384,7 @@ async fn snapshot_restore_requests_one_full_sync() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn overlapping_node_and_service_excerpts_are_merged() {
+async fn node_and_service_excerpts_are_kept_apart() {
     let cluster = FakeCluster::new();
     cluster.register("own", "web", "passing");
     cluster.register("own", "db", "passing");
@@ -577,24 +581,25 @@ async fn changes_are_batched_only_while_the_server_is_busy() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn node_refresh_includes_moved_instance() {
+async fn own_write_updates_the_cached_services_that_it_affects() {
     let cluster = FakeCluster::new();
     cluster.register("own", "web", "passing");
+    cluster.register("n1", "db", "passing");
     let agent = cluster.start_agent(None, Now(0));
-    assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
+    for name in ["web", "db"] {
+        assert_eq!(agent.cache.subscribe(&service_key(name)).await, Ok(SubscribeOutcome::Cached));
+    }
     wait_for_updates().await;
-    // Stop the background subscription, so that only `fetch_at_least_revision` can deliver the
-    // update.
+    // Stop the background subscription, so that only the write can deliver the update.
     agent.stop.cancel();
-    cluster.register("n1", "web", "passing");
-    let revision = cluster.deregister("own", "web");
-    assert_eq!(
-        agent.cache.fetch_at_least_revision(&node_key("own"), revision).await,
-        Ok(SubscribeOutcome::Cached)
-    );
-    agent.assert_services(expect![[r#"
-        web: n1 passing
-    "#]]);
+    cluster.register("own", "web", "warning");
+    cluster.register("own", "db", "passing");
+    let own = NodeName::new("own").unwrap();
+    let servers = RemoteProposer::new(agent.cache.clone(), own, Vec::new, Duration::from_secs(7));
+    let command =
+        serde_json::json!({"op": "register", "node": "own", "service": {"id": "db", "name": "db"}});
+    servers.propose(&Principal::Agent, serde_json::from_value(command).unwrap()).await.unwrap();
+    assert_eq!(agent.format_services(), "db: n1 passing own passing\nweb: own warning\n");
     agent.stop().await;
 }
 

@@ -438,3 +438,26 @@ async fn new_output_causes_no_response_and_no_write() {
     assert_eq!(agent.cache.shared.state.lock().unwrap().mismatch_count, 0);
     agent.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn own_node_corrects_an_older_prefetched_copy() {
+    let cluster = FakeCluster::new();
+    cluster.register("own", "web", "passing");
+    cluster.register("n1", "web", "passing");
+    cluster.register("n1", "db", "passing");
+    let agent = cluster.start_agent(None, Now(0));
+    agent.cache.configure_prefetch(PrefetchScope { agent_count: 5_000, ..scope_with_limit(10) });
+    wait_for_updates().await;
+    cluster.register("own", "web", "critical");
+    cluster.register("own", "db", "passing");
+    wait_for_updates().await;
+    cluster.set_servers_up(false);
+    assert_eq!(agent.prefetched_nodes("db"), ["n1"]);
+    for name in ["web", "db"] {
+        assert_eq!(agent.cache.subscribe(&service_key(name)).await, Ok(SubscribeOutcome::Cached));
+    }
+    assert_eq!(
+        agent.format_services(),
+        "db: n1 passing own passing\nweb: n1 passing own critical\n"
+    );
+}

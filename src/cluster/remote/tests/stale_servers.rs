@@ -89,35 +89,6 @@ async fn restart_without_a_leader(cluster: &FakeCluster, catalog: Catalog) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn excerpt_older_than_cached_node_is_rejected() {
-    let cluster = FakeCluster::new();
-    cluster.register("n1", "web", "passing");
-    let agent = cluster.start_agent(None, Now(0));
-    assert_eq!(agent.cache.subscribe(&node_key("n1")).await, Ok(SubscribeOutcome::Cached));
-    let before = View::new(cluster.catalog.lock().unwrap().clone());
-    cluster.register("n2", "web", "passing");
-    cluster.deregister("n1", "web");
-    wait_for_updates().await;
-    agent.stop.cancel();
-    wait_for_updates().await;
-    let server = &cluster.servers[&agent.cache.shared.route.current().unwrap()];
-    let now = server.reader.load_full();
-    server.publisher.publish_and_wake_all(before);
-    let key = service_key("web");
-    let catches_up = async {
-        sleep(Duration::from_millis(100)).await;
-        server.publisher.publish_and_wake_all((*now).clone());
-    };
-    assert_eq!(
-        tokio::join!(agent.cache.subscribe(&key), catches_up).0,
-        Ok(SubscribeOutcome::Cached)
-    );
-    agent.assert_services(expect![[r#"
-        web: n2 passing
-    "#]]);
-}
-
-#[tokio::test(start_paused = true)]
 async fn leaderless_server_causes_failover() {
     let cluster = FakeCluster::new();
     let agent = cluster.start_agent(None, Now(0));

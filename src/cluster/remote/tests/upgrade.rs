@@ -26,8 +26,18 @@ async fn run_agent(cluster: &Arc<FakeCluster>, path: PathBuf) -> [Priority; 2] {
     agent.cache.configure_prefetch(PrefetchScope { rules, instances_max: 10, agent_count: 1 });
     assert_eq!(agent.cache.subscribe(&service_key("db")).await, Ok(SubscribeOutcome::Cached));
     sleep(Duration::from_secs(5)).await;
-    let cached =
-        agent.cache.reader().load().node("n1").unwrap().services.get("db").unwrap().priority;
+    let cached = agent
+        .cache
+        .reader()
+        .load()
+        .service("db")
+        .unwrap()
+        .instances
+        .get_min()
+        .unwrap()
+        .1
+        .service
+        .priority;
     let name = ServiceName::new("db").unwrap();
     let prefetched =
         agent.cache.shared.state.lock().unwrap().prefetcher.store.decode_service(&name);

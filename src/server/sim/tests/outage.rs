@@ -106,7 +106,7 @@ async fn service_that_is_newer_than_the_prefetch_gets_no_negative_answer_in_an_o
     cluster.servers.kill(1);
     for name in ["web", "db"] {
         assert!(cache.is_service_known_absent(&ServiceName::new(name).unwrap()));
-        assert!(cache.reader().load().service(name).is_some());
+        assert!(cache.reader().load().catalog_of_nodes().service(name).is_some());
     }
     wait(10).await;
     assert_eq!(resolve_addresses(&agent, "web").await, None);

@@ -48,9 +48,7 @@ use lictor_base::model::time::Now;
 use lictor_base::model::zone_update::ZoneUpdate;
 
 pub use self::autopilot::AutopilotSet;
-pub use self::excerpt::{
-    InstanceChange, advance_cache_revision, update_cached_node, update_cached_token_grants,
-};
+pub use self::excerpt::CachedCatalog;
 pub use self::macros::CommandMetricNames;
 use self::macros::{commands, endpoint_metric_names, fsm_metric_names, kv_metric_names};
 pub use self::overlay::{OutageBaseline, overlay_node_health, overlay_own_commands};

@@ -6,9 +6,12 @@ use hickory_proto::op::Message;
 use hickory_proto::rr::RData;
 use lictor_base::model::marker::{CLUSTER_MAINTENANCE_NAME, HOLD_REASON, TERMINATING_POD_OUTPUT};
 use lictor_base::model::report::timeline::{EventKind, TimelineExtract};
-use lictor_state::catalog::apply::update_cached_node;
+use lictor_state::catalog::ExcerptKey;
+use lictor_state::catalog::apply::CachedCatalog;
 use lictor_state::catalog::severity::{HealthEvaluator, OutageHistory};
+use lictor_state::catalog::state::ServiceEntry;
 use lictor_state::catalog::timeline::{CatalogVersion, EventDeriver};
+use lictor_state::catalog::view::{AccessFlag, ExcerptSet};
 use serde_json::json;
 
 use super::*;
@@ -27,7 +30,8 @@ fn dns_explanation_status_and_history_agree_at_servers_and_client_agents() {
         let policy = Arc::clone(&config.settings.selection);
         let config = Arc::new(ResponderConfig::new(config));
         let evaluator = HealthEvaluator::new(&policy, only_passing, &NoOutages, Now(1));
-        let (mut server, mut client, mut deriver) = <(Catalog, Catalog, EventDeriver)>::default();
+        let mut server = Catalog::default();
+        let mut deriver = EventDeriver::default();
         let mut before = BTreeSet::new();
         let mut recorded = 0;
         for revision in (1..25).map(Revision) {
@@ -35,11 +39,9 @@ fn dns_explanation_status_and_history_agree_at_servers_and_client_agents() {
             let (_, changes) =
                 apply(&mut server, revision, Now(1), &random_registration(port, rng));
             let service = server.service("web").unwrap();
-            for node in service.instances_by_node(|_| true) {
-                update_cached_node(&mut client, revision, &node.node.name, Some(&node));
-            }
-            let ports = resolve_and_explain(&server, &config);
-            assert_eq!(resolve_and_explain(&client, &config), ports, "client agent, seed {seed}");
+            let ports = resolve_and_explain(&View::new(server.clone()), &config);
+            let at_client = resolve_and_explain(&cache_service(service), &config);
+            assert_eq!(at_client, ports, "client agent, seed {seed}");
 
             let listed = evaluator.verdicts(service).filter(|it| it.1.is_available());
             assert_eq!(
@@ -91,12 +93,23 @@ fn random_registration(port: u16, rng: &mut fastrand::Rng) -> Command {
     })).unwrap()
 }
 
+/// Returns the view of a client agent that has cached only `service`.
+fn cache_service(service: &ServiceEntry) -> View {
+    let name = ServiceName::new("web").unwrap();
+    let nodes: Vec<_> = service.instances_by_node(|_| true).collect();
+    let mut cache = CachedCatalog::default();
+    cache.advance_revision(Revision(1));
+    cache.replace_instances(&name, std::iter::empty(), nodes.iter());
+    let mut coverage = ExcerptSet::default();
+    coverage.insert(&ExcerptKey::Service(name), &AccessFlag::default());
+    cache.view(coverage)
+}
+
 /// Returns the ports of the SRV answer, after comparing them with the explanation.
-fn resolve_and_explain(catalog: &Catalog, config: &Arc<ResponderConfig>) -> BTreeSet<u16> {
-    let view = View::new(catalog.clone());
+fn resolve_and_explain(view: &View, config: &Arc<ResponderConfig>) -> BTreeSet<u16> {
     let acl = Authorizer::allow_all();
     let zones = Arc::default();
-    let context = build_context(&view, &acl, config, &zones);
+    let context = build_context(view, &acl, config, &zones);
     let bytes = build_query("web.service.consul", "SRV", &QueryOptions::default(), 7).unwrap();
     let query = IncomingQuery {
         bytes: &bytes,
