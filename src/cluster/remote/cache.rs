@@ -4,7 +4,7 @@
 //! one blocking call open, which returns when any cached entry changes. Later queries are therefore
 //! answered locally, without polling.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -32,6 +32,7 @@ use crate::remote::ServerRoute;
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
 use crate::remote::file::CacheFile;
+use crate::remote::forwarding::{ForwardedServices, Forwarding};
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, encode_message};
 use crate::remote::outage::OutageTracker;
 use crate::remote::prefetch::{PrefetchScope, PrefetchState, Prefetcher};
@@ -72,7 +73,7 @@ pub enum SubscribeOutcome {
     /// The entry does not exist. This is not cached, because clients can query arbitrary names.
     Absent,
     /// The service has too many instances, or does not fit into the cache. Queries for it must be
-    /// forwarded to a server.
+    /// forwarded to a server, through [`CatalogCache::call_or_use_prefetched`].
     TooLarge,
 }
 
@@ -99,7 +100,8 @@ pub(super) struct CatalogCacheInner {
     pub(super) method: RpcMethod,
     pub(super) reader: ViewReader,
     pub(super) state: Mutex<CatalogCacheState>,
-    /// Set while an update locks `state`. DNS reads it instead.
+    /// The result of `age_and_outage_baseline` from before the update that currently locks `state`, so
+    /// that DNS need not wait for that lock.
     pub(super) before_update: Mutex<Option<(Duration, Option<Arc<OutageBaseline>>)>>,
     /// Notified to cancel and restart the long-polling subscription call, for example because a
     /// newly cached service must be added to it.
@@ -152,7 +154,7 @@ impl CatalogCache {
             excerpts,
             pinned: pinned.iter().cloned().collect(),
             bytes_max: EXCERPT_CACHE_BYTES_MAX,
-            forwarded: BTreeMap::new(),
+            forwarded: ForwardedServices::default(),
             publisher,
             contact,
             revision_min,
@@ -332,7 +334,7 @@ impl CatalogCache {
         &self,
         key: &ExcerptKey,
     ) -> Result<SubscribeOutcome, RemoteQueryError> {
-        let (is_forwarded, is_download_rejected) = {
+        let (forwarding, at_least) = {
             // The cluster has just been replaced by a new one, in which the service or node may not
             // be registered again yet. Prefer the data that was prefetched from the old cluster.
             let mut state = lock(&self.shared.state);
@@ -342,46 +344,45 @@ impl CatalogCache {
             {
                 return Ok(copied);
             }
-            let download = state.forwarded.get(key);
-            (download.is_some(), download.is_some_and(Option::is_some))
+            // A server that lags behind the prefetched copy might report the service as absent.
+            (state.forwarded.get(key), state.prefetched_revision(key))
         };
-        // If this agent has prefetched the service, accept only a server that has reached the
-        // revision of that data, because a lagging server might report the service as absent.
-        let at_least = lock(&self.shared.state).prefetched_revision(key);
-        let mut fetching = pin!(async {
-            if is_download_rejected {
-                self.wait_for_any_response().await.map(|()| SubscribeOutcome::TooLarge)
-            } else {
-                self.fetch_at_least_revision(key, at_least).await
-            }
-        });
+        if let Some(Forwarding::Refused { .. } | Forwarding::NoRoom { .. }) = forwarding {
+            return Ok(SubscribeOutcome::TooLarge);
+        }
+        let download = self.fetch_at_least_revision(key, at_least);
+        match self.call_or_use_prefetched(key, download, Result::is_ok).await {
+            None => Ok(SubscribeOutcome::Cached),
+            // The caller may still have the last answer that a server gave.
+            Some(Err(_)) if forwarding.is_some() => Ok(SubscribeOutcome::TooLarge),
+            Some(result) => result,
+        }
+    }
+
+    /// Returns the result of a `call` to the servers that concerns `key`. If the call fails or is slow,
+    /// and the prefetch has `key`, caches that copy instead and returns `None`.
+    pub async fn call_or_use_prefetched<T>(
+        &self,
+        key: &ExcerptKey,
+        call: impl Future<Output = T>,
+        is_success: fn(&T) -> bool,
+    ) -> Option<T> {
+        let mut call = pin!(call);
         let fallback_after = self.shared.route.timeout_adjusted_for_outage(PREFETCH_FALLBACK_AFTER);
-        let early = timeout(fallback_after, &mut fetching).await;
-        if let Ok(Ok(outcome)) = early {
-            return Ok(outcome);
+        let early = timeout(fallback_after, &mut call).await.ok();
+        if early.as_ref().is_some_and(is_success) {
+            return early;
         }
         let copied =
             self.update(|state| state.cache_from_prefetched_data(key, self.now(), &self.shared));
-        if let Some(outcome) = copied {
+        if copied.is_some() {
             self.shared.resubscribe.notify_one();
-            return Ok(outcome);
+            return None;
         }
-        let result = match early {
-            Ok(failed) => failed,
-            Err(_elapsed) if is_download_rejected => Ok(SubscribeOutcome::TooLarge),
-            Err(_elapsed) => fetching.await,
-        };
-        // The caller may still have the last answer that a server gave.
-        if is_forwarded { result.or(Ok(SubscribeOutcome::TooLarge)) } else { result }
-    }
-
-    /// Makes an empty call, which shows whether a server can take a forwarded query.
-    async fn wait_for_any_response(&self) -> Result<(), RemoteQueryError> {
-        let call = || async {
-            let response = self.fetch_changes(&SubscribeRequest::default()).await;
-            response.map(drop).map_err(|error| error.to_string())
-        };
-        self.shared.route.retry_with_backoff((FIRST_EXCERPT_TIMEOUT, true), call).await
+        match early {
+            Some(failure) => Some(failure),
+            None => Some(call.await),
+        }
     }
 
     /// Fetches `key` at revision `at_least` or later, so that a caller can read its own writes.

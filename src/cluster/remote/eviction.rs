@@ -10,15 +10,8 @@ use lictor_state::catalog::{Excerpt, ExcerptKey};
 
 use crate::remote::cache::CatalogCacheInner;
 use crate::remote::excerpts::{PROVISIONAL, estimate_bytes};
+use crate::remote::forwarding::Forwarding;
 use crate::remote::state::CatalogCacheState;
-
-/// Describes a large service that did not fit into the cache, so that it is not downloaded again.
-pub(super) struct RejectedDownload {
-    bytes: usize,
-    /// The revision of its prefetched copy at that time.
-    prefetched: Revision,
-    downloaded_at: Now,
-}
 
 impl CatalogCacheState {
     /// Returns whether a downloaded entry may be cached. A large service displaces only unused
@@ -30,19 +23,21 @@ impl CatalogCacheState {
         now: Now,
         shared: &CatalogCacheInner,
     ) -> bool {
-        if !matches!(key, ExcerptKey::Service(_)) || self.excerpts.revision(key) != Revision(0) {
-            return true;
+        if !matches!(key, ExcerptKey::Service(_)) {
+            return !excerpt.is_too_large;
         }
-        let bytes = excerpt.nodes.iter().map(|it| estimate_bytes(key, it)).sum();
-        let fits = bytes <= self.bytes_max / 100 || bytes <= self.available_bytes(now, shared);
-        if fits {
-            self.forwarded.remove(key);
-        } else {
-            let prefetched = self.prefetched_revision(key);
-            let download = RejectedDownload { bytes, prefetched, downloaded_at: now };
-            self.forwarded.insert(key.clone(), Some(download));
+        let prefetched = self.prefetched_revision(key);
+        let mut forwarding = None;
+        if excerpt.is_too_large {
+            forwarding = Some(Forwarding::Refused { at: now, prefetched });
+        } else if self.excerpts.revision(key) == Revision(0) {
+            let bytes = excerpt.nodes.iter().map(|it| estimate_bytes(key, it)).sum();
+            if bytes > self.bytes_max / 100 && bytes > self.available_bytes(now, shared) {
+                forwarding = Some(Forwarding::NoRoom { at: now, prefetched, bytes });
+            }
         }
-        fits
+        self.forwarded.set(key, forwarding);
+        forwarding.is_none()
     }
 
     /// Evicts the least recently used entries other than `new`, if the cache exceeds a limit.
@@ -52,8 +47,8 @@ impl CatalogCacheState {
         }
         let mut keys = self.list_evictable_keys(Now(u64::MAX), shared);
         if !self.contact.is_connected() {
-            // Copies from the prefetch go first, because it can restore them, and entries that it
-            // lacks go last. Most of the services that are queried in turn then stay cached.
+            // During an outage, first evict the entries that were unpacked from the prefetch, because
+            // they can be unpacked again. Evict last those that the prefetch lacks.
             keys.sort_by_cached_key(|key| {
                 let is_needed = self.excerpts.is_needed_in_outage(key, &self.prefetcher.store);
                 (is_needed, self.excerpts.revision(key) != PROVISIONAL)
@@ -81,18 +76,10 @@ impl CatalogCacheState {
                 }
             }
         }
-        if self.forwarded.values().any(Option::is_some) {
-            let available = self.available_bytes(now, shared);
+        if !self.forwarded.is_empty() {
             let mut forwarded = std::mem::take(&mut self.forwarded);
-            for (key, download) in &mut forwarded {
-                download.take_if(|it| {
-                    // Only another download shows whether a changed service has shrunk.
-                    let is_unchanged = it.prefetched != Revision(0)
-                        && it.prefetched == self.prefetched_revision(key);
-                    let is_recent = now.since(it.downloaded_at) < DOWNLOAD_INTERVAL;
-                    !(is_unchanged || is_recent) || it.bytes <= available
-                });
-            }
+            let available = self.available_bytes(now, shared);
+            forwarded.review(now, available, |key| self.prefetched_revision(key));
             self.forwarded = forwarded;
         }
         self.publish_view_without_waking();
@@ -132,6 +119,3 @@ const PERCENT_AFTER_EVICTION: usize = 98;
 
 /// This exceeds the usual intervals of monitoring.
 const UNUSED_AFTER: Duration = Duration::from_secs(600);
-
-/// The minimum time between two downloads of a forwarded service.
-const DOWNLOAD_INTERVAL: Duration = Duration::from_secs(600);

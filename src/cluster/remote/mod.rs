@@ -28,6 +28,8 @@ mod excerpts;
 
 mod eviction;
 
+mod forwarding;
+
 mod contact;
 
 mod outage;

@@ -83,17 +83,25 @@ impl CatalogCache {
                 last = Some(SubscribeOutcome::Cached);
                 continue;
             }
-            let age = (known == Revision(0)).then(|| state.compare_with_known_data(&key, &answer));
-            last = Some(match age {
-                Some(ExcerptAge::Outdated) => return None,
-                Some(ExcerptAge::Deleted) => SubscribeOutcome::Absent,
-                Some(ExcerptAge::Usable) if !state.admit(&key, &excerpt, now, &self.shared) => {
-                    SubscribeOutcome::TooLarge
+            if known == Revision(0) {
+                match state.compare_with_known_data(&key, &answer) {
+                    ExcerptAge::Usable => {}
+                    ExcerptAge::Outdated => return None,
+                    ExcerptAge::Deleted => {
+                        last = Some(SubscribeOutcome::Absent);
+                        continue;
+                    }
                 }
-                Some(ExcerptAge::Usable) | None => {
-                    state.apply_excerpt_to_cache(&key, known, excerpt, now, &self.shared)?
+            }
+            if state.admit(&key, &excerpt, now, &self.shared) {
+                last =
+                    Some(state.apply_excerpt_to_cache(&key, known, excerpt, now, &self.shared)?);
+            } else {
+                if state.excerpts.revision(&key) != Revision(0) {
+                    state.evict(&key, &self.shared);
                 }
-            });
+                last = Some(SubscribeOutcome::TooLarge);
+            }
         }
         last
     }

@@ -1,7 +1,7 @@
 //! Applies server responses to a client agent's catalog cache, makes the resulting `View` visible
 //! to readers, and tracks the changes that are not yet in the cache file.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -20,9 +20,9 @@ use lictor_state::publish::ViewPublisher;
 use crate::remote::cache::{CatalogCacheInner, SubscribeOutcome};
 use crate::remote::cluster_switch::ClusterSwitch;
 use crate::remote::contact::ServerContact;
-use crate::remote::eviction::RejectedDownload;
 use crate::remote::excerpts::{ExcerptStore, PROVISIONAL};
 use crate::remote::file::{CacheLogEntry, CacheSnapshot, CacheWrite, ExcerptChange};
+use crate::remote::forwarding::ForwardedServices;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse};
 use crate::remote::outage::OutageTracker;
 use crate::remote::prefetch::{PrefetchChange, PrefetchPage, PrefetchStore, Prefetcher};
@@ -32,9 +32,7 @@ pub(super) struct CatalogCacheState {
     /// Keys that are subscribed to even if they do not exist, and are never evicted.
     pub(super) pinned: BTreeSet<ExcerptKey>,
     pub(super) bytes_max: usize,
-    /// The services that were too large when they were last fetched. With `None`, the next query
-    /// fetches the service again.
-    pub(super) forwarded: BTreeMap<ExcerptKey, Option<RejectedDownload>>,
+    pub(super) forwarded: ForwardedServices,
     pub(super) publisher: ViewPublisher,
     pub(super) contact: ServerContact,
     /// The highest revision of a server whose data the agent has cached. The entries' own revisions
@@ -90,7 +88,7 @@ impl CatalogCacheState {
     }
 
     /// Stores a server's data for the service, node or token `key` in the cache, and notifies
-    /// readers. Data that is too large is not cached, and neither is a new key that does not exist.
+    /// readers. A new key that does not exist is not cached.
     /// `excerpt` is a delta against revision `known`; returns `None` if the cache entry is no
     /// longer at that revision.
     pub(super) fn apply_excerpt_to_cache(
@@ -106,15 +104,6 @@ impl CatalogCacheState {
             && excerpt.unchanged.is_empty()
             && excerpt.delta.is_none()
             && excerpt.grants.is_none();
-        if excerpt.is_too_large {
-            if !is_new {
-                self.evict(key, shared);
-            }
-            if matches!(key, ExcerptKey::Service(_)) {
-                self.forwarded.insert(key.clone(), None);
-            }
-            return Some(SubscribeOutcome::TooLarge);
-        }
         if is_new && is_absent && !self.pinned.contains(key) {
             return Some(SubscribeOutcome::Absent);
         }

@@ -85,15 +85,20 @@ impl UpstreamFetcher {
             let result = self.forwarder.answer_from_cache_or_recursors(query.clone()).await;
             return results.from_recursors.push((query.clone(), result));
         }
-        let perform = |lookup| self.perform_lookup(lookup, &forwarded, may_fetch);
-        results.extend(join_all(lookups.into_iter().map(perform)).await);
+        let uncached = results.missing.iter().rfind(|(_, miss)| *miss == ExcerptMiss::TooLarge);
+        let uncached = uncached.map(|(key, _)| key);
+        let perform = |lookup| self.perform_lookup(lookup, &forwarded, may_fetch, uncached);
+        let outcomes = join_all(lookups.into_iter().map(perform)).await;
+        results.extend(outcomes);
     }
 
+    /// `uncached` is the service that this query has found to be too large for the cache, if any.
     async fn perform_lookup(
         &self,
         lookup: PendingLookup,
         forwarded: &impl Fn() -> ForwardedCaller,
         may_fetch: bool,
+        uncached: Option<&ExcerptKey>,
     ) -> FetchOutcome {
         use PendingLookup::{Datacenter, Excerpt, Failover, Recursor, Server};
 
@@ -115,8 +120,16 @@ impl UpstreamFetcher {
             // about another datacenter or a prepared query's failover. Only servers can reach other
             // datacenters.
             (Server(query) | Datacenter(_, query) | Failover(.., query), Some(servers), _) => {
-                let result = servers.resolve_through_server(&query, &forwarded()).await;
-                FetchOutcome::FromServer(query, result)
+                let caller = forwarded();
+                let call = servers.resolve_through_server(&query, &caller);
+                let result = match uncached {
+                    Some(key) => {
+                        servers.cache.call_or_use_prefetched(key, call, is_from_server).await
+                    }
+                    None => Some(call.await),
+                };
+                result
+                    .map_or(FetchOutcome::Cached, |result| FetchOutcome::FromServer(query, result))
             }
             (Datacenter(name, query), None, Some(router)) => {
                 let result = query_datacenter(router, &name, &query, &forwarded()).await;
@@ -140,10 +153,7 @@ impl FetchResults {
 
     /// Returns whether a lictor server has responded to a forwarded DNS question.
     pub(crate) fn has_server_answer(&self) -> bool {
-        self.from_servers.iter().any(|(_, result)| match result {
-            UpstreamResult::Answered(answer) => answer.stale_for.is_none(),
-            UpstreamResult::Failed(error) => *error != UpstreamError::Unreachable,
-        })
+        self.from_servers.iter().any(|(_, result)| is_from_server(result))
     }
 
     fn extend(&mut self, results: Vec<FetchOutcome>) {
@@ -159,6 +169,14 @@ impl FetchResults {
                 }
             }
         }
+    }
+}
+
+/// Returns whether a lictor server has just responded, even if with an error.
+fn is_from_server(result: &UpstreamResult) -> bool {
+    match result {
+        UpstreamResult::Answered(answer) => answer.stale_for.is_none(),
+        UpstreamResult::Failed(error) => *error != UpstreamError::Unreachable,
     }
 }
 

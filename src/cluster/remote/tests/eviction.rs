@@ -2,6 +2,33 @@
 
 use super::*;
 
+impl TestClientAgent {
+    /// Looks up a service as DNS does, and returns whether the cache has answered.
+    async fn answers_locally(&self, name: &str) -> bool {
+        let key = service_key(name);
+        if self.cache.subscribe(&key).await.unwrap() == SubscribeOutcome::Cached {
+            return true;
+        }
+        let request = message::SubscribeRequest::default();
+        let forwarded_query = self.cache.fetch_changes(&request);
+        self.cache.call_or_use_prefetched(&key, forwarded_query, Result::is_ok).await.is_none()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn forwarded_query_costs_one_call() {
+    let cluster = large_services::cluster_with_instances(20);
+    let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(100)).await;
+    agent.cache.shared.state.lock().unwrap().bytes_max = 25_000;
+    assert!(!agent.answers_locally("web").await);
+    let before = cluster.call_count();
+    for _ in 0..10 {
+        assert!(!agent.answers_locally("web").await);
+    }
+    assert_eq!(cluster.call_count() - before, 10);
+    agent.stop().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn idle_tokens_are_evicted_only_after_their_revocation() {
     let cluster = FakeCluster::new();
@@ -55,10 +82,8 @@ async fn large_service_is_forwarded_until_another_is_unused_or_the_servers_fail(
     }
     let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(100)).await;
     // Two of the services fit.
-    agent.cache.shared.state.lock().unwrap().bytes_max = 220_000;
-    let is_cached = async |name| {
-        agent.cache.subscribe(&service_key(name)).await.unwrap() == SubscribeOutcome::Cached
-    };
+    agent.cache.shared.state.lock().unwrap().bytes_max = 120_000;
+    let is_cached = async |name| agent.answers_locally(name).await;
     for round in 0..15 {
         assert!(is_cached("a").await && is_cached("b").await && !is_cached("c").await);
         sleep(Duration::from_secs(60)).await;
@@ -81,7 +106,7 @@ async fn large_service_is_forwarded_until_another_is_unused_or_the_servers_fail(
 async fn large_service_without_a_prefetched_copy_stays_forwarded_in_an_outage() {
     let cluster = large_services::cluster_with_instances(20);
     let agent = cluster.start_agent(None, Now(0));
-    agent.cache.shared.state.lock().unwrap().bytes_max = 50_000;
+    agent.cache.shared.state.lock().unwrap().bytes_max = 25_000;
     for (is_up, seconds) in [(true, 5), (false, 5), (false, 700), (false, 0)] {
         cluster.set_servers_up(is_up);
         let outcome = agent.cache.subscribe(&service_key("web")).await;
@@ -95,7 +120,7 @@ async fn large_service_without_a_prefetched_copy_stays_forwarded_in_an_outage() 
 async fn forwarded_service_is_cached_after_it_has_shrunk() {
     let cluster = large_services::cluster_with_instances(20);
     let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(100)).await;
-    agent.cache.shared.state.lock().unwrap().bytes_max = 50_000;
+    agent.cache.shared.state.lock().unwrap().bytes_max = 25_000;
     let key = service_key("web");
     assert_eq!(agent.cache.subscribe(&key).await, Ok(SubscribeOutcome::TooLarge));
     for node in 5..20 {
@@ -117,7 +142,7 @@ async fn outage_displaces_few_large_services_and_none_that_the_prefetch_lacks() 
     }
     let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(110)).await;
     // All but one of the services fit.
-    agent.cache.shared.state.lock().unwrap().bytes_max = 480_000;
+    agent.cache.shared.state.lock().unwrap().bytes_max = 260_000;
     let mut misses = Vec::new();
     for is_up in [true, true, false, false, false, false] {
         cluster.set_servers_up(is_up);
@@ -125,7 +150,7 @@ async fn outage_displaces_few_large_services_and_none_that_the_prefetch_lacks() 
         for name in names {
             sleep(Duration::from_secs(15)).await;
             missed.extend((!agent.cache.is_cached(&service_key(name))).then_some(name));
-            agent.cache.subscribe(&service_key(name)).await.unwrap();
+            agent.answers_locally(name).await;
         }
         misses.push(missed.join(" "));
     }
