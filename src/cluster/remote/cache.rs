@@ -35,9 +35,9 @@ use crate::remote::file::CacheFile;
 use crate::remote::forwarding::{ForwardedServices, Forwarding};
 use crate::remote::message::{SubscribeRequest, SubscribeResponse, encode_message};
 use crate::remote::outage::OutageTracker;
+use crate::remote::pack::decode_excerpt;
 use crate::remote::prefetch::{PrefetchScope, PrefetchState, Prefetcher};
-use crate::remote::response::CallKind;
-use crate::remote::state::{self, CatalogCacheState, RestoredCache};
+use crate::remote::state::{self, CallKind, CatalogCacheState, RestoredCache};
 
 /// A client agent's cache of the catalog. Clones share the same state.
 #[derive(Clone)]
@@ -280,6 +280,19 @@ impl CatalogCache {
         lock(&self.shared.state).prefetcher.state
     }
 
+    /// Returns how often the cached data has differed from a server's since the agent started.
+    #[must_use]
+    pub fn mismatch_count(&self) -> u64 {
+        lock(&self.shared.state).mismatch_count
+    }
+
+    /// Returns the highest revision of the servers that has changed the cache. The revision of the
+    /// cache's view can be higher, because it also counts local changes.
+    #[must_use]
+    pub fn required_revision(&self) -> Revision {
+        lock(&self.shared.state).revision_min
+    }
+
     /// Pins `keys` in place of those of the previous call. The subscription fetches them in the
     /// background.
     pub(super) fn pin(&self, keys: impl Iterator<Item = ExcerptKey>) {
@@ -481,6 +494,32 @@ impl CatalogCache {
         Ok(answer)
     }
 
+    /// Applies the changed services, nodes and tokens of a response in order, and returns the
+    /// outcome for the last one.
+    ///
+    /// Returns `None` if the request must be retried, for example because another response was
+    /// applied in the meantime.
+    pub(super) fn apply_response(
+        &self,
+        kind: CallKind,
+        request: &SubscribeRequest,
+        mut answer: SubscribeResponse,
+    ) -> Option<SubscribeOutcome> {
+        let changed = std::mem::take(&mut answer.changed).into_iter();
+        let changed = changed.map(|(key, bytes)| Some((key, decode_excerpt(&bytes)?)));
+        let changed = changed.collect::<Option<_>>()?;
+        self.update(|state| state.apply_response(kind, request, answer, changed, &self.shared))
+    }
+
+    /// Runs a change that takes long for a large service. Until it ends, DNS gets the age and the
+    /// baseline from before it, instead of waiting for the lock.
+    fn update<T>(&self, change: impl FnOnce(&mut CatalogCacheState) -> T) -> T {
+        let mut state = lock(&self.shared.state);
+        *lock(&self.shared.before_update) = Some((state.contact.age(), state.outage.baseline()));
+        let _reset = UpdateGuard(self);
+        change(&mut state)
+    }
+
     /// Returns the current server, waiting until one is known.
     pub(super) async fn wait_for_server(&self) -> SocketAddr {
         if let Some(server) = self.shared.route.current() {
@@ -520,10 +559,16 @@ impl CatalogCache {
         lock(&self.shared.in_flight).len()
     }
 
+    pub(super) fn now(&self) -> Now {
+        self.shared.now()
+    }
+}
+
+impl CatalogCacheInner {
     /// Returns the wall-clock time at startup plus the elapsed time. Persisted timestamps must be
     /// comparable across restarts.
     pub(super) fn now(&self) -> Now {
-        let (now, at) = self.shared.started;
+        let (now, at) = self.started;
         now.after(at.elapsed())
     }
 }
@@ -552,6 +597,15 @@ impl Drop for InFlightFetchGuard<'_> {
         if is_current && (answer.initialized() || is_last) {
             in_flight.remove(self.key);
         }
+    }
+}
+
+/// Ends an update, also after a panic.
+struct UpdateGuard<'a>(&'a CatalogCache);
+
+impl Drop for UpdateGuard<'_> {
+    fn drop(&mut self) {
+        *lock(&self.0.shared.before_update) = None;
     }
 }
 

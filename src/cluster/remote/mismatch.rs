@@ -10,20 +10,10 @@
 //! The old data is served until then, and the download requires the cache's revision like any other
 //! call. A mismatch that survives its download starts no further one.
 
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::digest::Digest;
 
-use crate::remote::CatalogCache;
 use crate::remote::message::SubscribeRequest;
 use crate::remote::state::CatalogCacheState;
-
-impl CatalogCache {
-    /// Returns how often the cached data has differed from a server's since the agent started.
-    #[must_use]
-    pub fn mismatch_count(&self) -> u64 {
-        lock(&self.shared.state).mismatch_count
-    }
-}
 
 impl CatalogCacheState {
     pub(super) fn digest_for_request(&self) -> Option<Digest> {

@@ -44,8 +44,6 @@ mod cache;
 
 mod state;
 
-mod response;
-
 mod tasks;
 
 mod cluster_switch;

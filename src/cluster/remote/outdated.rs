@@ -4,10 +4,8 @@
 //! the cache. A first fetch may use any server, unless the agent has newer data about that name.
 
 use lictor_base::model::number::Revision;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::ExcerptKey;
 
-use crate::remote::CatalogCache;
 use crate::remote::message::SubscribeResponse;
 use crate::remote::state::CatalogCacheState;
 
@@ -18,15 +16,6 @@ pub(super) enum ExcerptAge {
     Outdated,
     /// The prefetch shows that the service no longer exists.
     Deleted,
-}
-
-impl CatalogCache {
-    /// Returns the highest revision of the servers that has changed the cache. The revision of the
-    /// cache's view can be higher, because it also counts local changes.
-    #[must_use]
-    pub fn required_revision(&self) -> Revision {
-        lock(&self.shared.state).revision_min
-    }
 }
 
 impl CatalogCacheState {

@@ -25,6 +25,7 @@ use crate::remote::file::{CacheLogEntry, CacheSnapshot, CacheWrite, ExcerptChang
 use crate::remote::forwarding::ForwardedServices;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse};
 use crate::remote::outage::OutageTracker;
+use crate::remote::outdated::ExcerptAge;
 use crate::remote::prefetch::{PrefetchChange, PrefetchPage, PrefetchStore, Prefetcher};
 
 pub(super) struct CatalogCacheState {
@@ -50,6 +51,15 @@ pub(super) struct CatalogCacheState {
     pub(super) switch: ClusterSwitch,
     /// Changes since the cache file was last written.
     pub(super) unwritten: UnwrittenChanges,
+}
+
+/// The reason for a call to the servers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum CallKind {
+    /// The call covers all cached entries.
+    Subscription,
+    /// The call fetches single entries for a caller that waits.
+    Fetch,
 }
 
 #[derive(Default)]
@@ -87,11 +97,70 @@ impl CatalogCacheState {
         });
     }
 
+    /// Applies the `changed` entries of a response in order, and returns the outcome for the last one.
+    pub(super) fn apply_response(
+        &mut self,
+        kind: CallKind,
+        request: &SubscribeRequest,
+        mut answer: SubscribeResponse,
+        changed: Vec<(ExcerptKey, Excerpt)>,
+        shared: &CatalogCacheInner,
+    ) -> Option<SubscribeOutcome> {
+        let now = shared.now();
+        // A first fetch accepts an outdated server, whose age is not that of the other entries.
+        let is_subscription = kind == CallKind::Subscription;
+        let confirms_all = answer.age.is_none() && !self.is_ahead_of(&answer);
+        if self.switch == ClusterSwitch::None && (is_subscription || confirms_all) {
+            self.contact.record_response(answer.age);
+            self.track_outage();
+        }
+        if !changed.is_empty() || answer.prefetch.is_some() {
+            self.revision_min = self.revision_min.max(answer.revision);
+        }
+        self.apply_prefetch_page(request, &mut answer, shared);
+        if answer.has_other_digest {
+            self.handle_rejected_digest(request);
+        }
+        let mut last = Some(SubscribeOutcome::Cached);
+        // A response has the order of its request.
+        let mut requested = request.known.iter();
+        for (key, excerpt) in changed {
+            let in_flight = requested.find(|(in_flight, _)| *in_flight == key);
+            let known = in_flight.map_or(Revision(0), |(_, known)| *known);
+            // After a write, the subscription and the writer's own fetch both deliver the change.
+            if known != Revision(0)
+                && self.excerpts.base_revision_for_request(&key) == excerpt.revision
+            {
+                last = Some(SubscribeOutcome::Cached);
+                continue;
+            }
+            if known == Revision(0) {
+                match self.compare_with_known_data(&key, &answer) {
+                    ExcerptAge::Usable => {}
+                    ExcerptAge::Outdated => return None,
+                    ExcerptAge::Deleted => {
+                        last = Some(SubscribeOutcome::Absent);
+                        continue;
+                    }
+                }
+            }
+            if self.admit(&key, &excerpt, now, shared) {
+                last = Some(self.apply_excerpt_to_cache(&key, known, excerpt, now, shared)?);
+            } else {
+                if self.excerpts.revision(&key) != Revision(0) {
+                    self.evict(&key, shared);
+                }
+                last = Some(SubscribeOutcome::TooLarge);
+            }
+        }
+        last
+    }
+
     /// Stores a server's data for the service, node or token `key` in the cache, and notifies
     /// readers. A new key that does not exist is not cached.
     /// `excerpt` is a delta against revision `known`; returns `None` if the cache entry is no
     /// longer at that revision.
-    pub(super) fn apply_excerpt_to_cache(
+    fn apply_excerpt_to_cache(
         &mut self,
         key: &ExcerptKey,
         known: Revision,
@@ -192,7 +261,7 @@ impl CatalogCacheState {
     }
 
     /// Moves the prefetched services from `response` into their store.
-    pub(super) fn apply_prefetch_page(
+    fn apply_prefetch_page(
         &mut self,
         request: &SubscribeRequest,
         response: &mut SubscribeResponse,

@@ -16,7 +16,7 @@ use crate::remote::cache::CatalogCache;
 use crate::remote::cluster_switch::RollbackEvidence;
 use crate::remote::message::{SubscribeRequest, SubscribeResponse};
 use crate::remote::mismatch::MISMATCH_METRIC;
-use crate::remote::response::CallKind;
+use crate::remote::state::CallKind;
 
 impl CatalogCache {
     /// Keeps the cache up to date and persisted until `stop` is cancelled.

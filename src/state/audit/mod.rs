@@ -208,8 +208,8 @@ impl Auditor {
         }
     }
 
-    /// An agent syncs an instance with the token that registered it, so only this statement
-    /// distinguishes the agent's own writes from the requests of that token.
+    /// Returns the author that an agent has reported for its write. The token cannot identify the
+    /// author, because the agent also uses the registering token for its own later writes.
     fn describe_stated_author(&self, author: &Author) -> StatedAuthor {
         match &author.caller {
             Some(_) if author.is_already_synced => {

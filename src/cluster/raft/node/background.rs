@@ -91,6 +91,11 @@ impl RaftNode {
         initialize_and_enable_elections(self).await
     }
 
+    /// Changes the lower bound of the timeouts, which then adapt as they do to a new latency.
+    pub fn set_multiplier_min(&self, multiplier: u32) {
+        self.inner.monitor.timing.set_timing_min(RaftTiming::new(multiplier));
+    }
+
     /// Adapts the heartbeat and election timeouts to the measured latency.
     ///
     /// Longer timeouts are applied immediately, and shorter ones only after `SPEED_UP_DELAY`. This

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 use crate::raft::config::RaftTiming;
 use crate::raft::network::PeerNetwork;
-use crate::raft::node::RaftNode;
 use crate::raft::node::consensus::Consensus;
 
 /// Estimates the heartbeat and election timeouts that this server needs.
@@ -28,16 +27,13 @@ pub(super) struct TimingEstimator {
     round_trips: Mutex<BTreeMap<u64, VecDeque<Duration>>>,
 }
 
-impl RaftNode {
-    /// Changes the lower bound of the timeouts, which then adapt as they do to a new latency.
-    pub fn set_multiplier_min(&self, multiplier: u32) {
-        *lock(&self.inner.monitor.timing.timing_min) = RaftTiming::new(multiplier);
-    }
-}
-
 impl TimingEstimator {
     pub(super) fn new(local_id: u64, timing_min: RaftTiming) -> Self {
         Self { local_id, timing_min: Mutex::new(timing_min), round_trips: Mutex::default() }
+    }
+
+    pub(super) fn set_timing_min(&self, timing: RaftTiming) {
+        *lock(&self.timing_min) = timing;
     }
 
     pub(super) fn record_round_trip(&self, server: u64, round_trip: Duration) {
