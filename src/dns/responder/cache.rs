@@ -29,12 +29,13 @@ use quick_cache::{Equivalent, Weighter};
 use smallvec::SmallVec;
 
 use crate::responder::QueryContext;
-use crate::responder::answer::Answer;
+use crate::responder::answer::{Answer, AnswerContext};
 use crate::responder::config::ResponderConfig;
-use crate::responder::denials::{DenialKey, RecentDenials, SharedDenials};
+use crate::responder::denials::{DenialKey, DenialKind, RecentDenials, SharedDenials};
 use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
 use crate::responder::resolve::{DnsClient, LookupOutcome};
-use crate::responder::upstream::UpstreamAnswer;
+use crate::responder::target::{MatchedZone, NameKind};
+use crate::responder::upstream::{UpstreamAnswer, UpstreamResult};
 use crate::responder::wire::encoded_answer::EncodedAnswer;
 use crate::responder::wire::question::{Question, QuestionSection};
 use crate::zone::ZoneSet;
@@ -47,10 +48,19 @@ pub(super) struct AnswerCache {
     inputs: Option<(Arc<ResponderConfig>, Weak<ZoneSet>, Authorizer)>,
     /// A change of the view's overlay also clears the cache, because it advances no revision.
     overlay_id: u64,
-    pub(super) denials: SharedDenials,
+    denials: SharedDenials,
     recent_denials: RecentDenials,
     share: BudgetShare,
     last_sweep: Sweep,
+}
+
+/// An answer with the facts that decide whether it is cached.
+pub(super) struct BuiltAnswer<'a> {
+    pub(super) answer: &'a Answer,
+    pub(super) encoded: EncodedAnswer,
+    pub(super) dependency: Option<CacheDependency>,
+    /// The name under which a later hit counts for the service's consumers.
+    pub(super) name: Option<LookupName>,
 }
 
 /// One cache's part of the memory that the caches of all threads share.
@@ -233,9 +243,67 @@ impl AnswerCache {
         Some((encoded, cached.name.as_ref()))
     }
 
+    /// Calls `write` with the shared NXDOMAIN response that fits `outcome`, if there is one.
+    pub(super) fn reuse_denial<T>(
+        &mut self,
+        answer_context: &AnswerContext<'_>,
+        outcome: &LookupOutcome<'_>,
+        write: impl FnOnce(&EncodedAnswer) -> T,
+    ) -> Option<T> {
+        let AnswerContext { question, target, context } = *answer_context;
+        let LookupOutcome::NxDomain(reason) = *outcome else { return None };
+        let key = DenialKey::new(DenialKind::NxDomain, answer_context)?;
+        let encoded = self.denials.get(key, context.view)?;
+        encoded.ede = Some(ExtendedErrorKind::NxDomain(reason));
+        let written = write(encoded);
+        if let (NxDomainReason::UnknownService, NameKind::Service(lookup)) = (reason, &target.kind)
+        {
+            self.insert_unknown_service(question, &lookup.name, key, context);
+        }
+        Some(written)
+    }
+
+    /// Caches an answer that has just been sent, if it can be reused. Denials share their records.
+    pub(super) fn store(
+        &mut self,
+        question: &Question<'_>,
+        answer_context: &AnswerContext<'_>,
+        outcome: &LookupOutcome<'_>,
+        BuiltAnswer { answer, encoded, dependency, name }: BuiltAnswer<'_>,
+    ) {
+        let AnswerContext { question: section, target, context } = *answer_context;
+        let denial = match (outcome, &*answer.authorities) {
+            (LookupOutcome::NxDomain(_), _) => Some(DenialKind::NxDomain),
+            (LookupOutcome::Instances(_), [soa]) if dependency.is_some() => {
+                Some(DenialKind::NoData(soa.record.ttl))
+            }
+            _ => None,
+        };
+        if let Some(key) = denial.and_then(|kind| DenialKey::new(kind, answer_context)) {
+            self.denials.insert(key, encoded, context.view);
+            if let LookupOutcome::Instances(service) = outcome {
+                let dependency = CacheDependency::for_service(service, context.view);
+                self.insert(section, (CachedAnswer::NoData(key), name), dependency, context);
+            }
+            return;
+        }
+        let dependency = match (target.zone, outcome) {
+            (
+                MatchedZone::Outside,
+                LookupOutcome::FromRecursor(UpstreamResult::Answered(answer)),
+            ) if context.config.is_compression_enabled() => {
+                CacheDependency::for_recursor_answer(answer, question)
+            }
+            _ => dependency,
+        };
+        if let Some(dependency) = dependency {
+            self.insert(section, (CachedAnswer::Encoded(encoded), name), dependency, context);
+        }
+    }
+
     /// Caches the denial of a service if the question is a repetition, as search lists cause. Such
     /// entries use only spare capacity, so that they displace no other answer.
-    pub(super) fn insert_unknown_service(
+    fn insert_unknown_service(
         &mut self,
         question: &QuestionSection<'_>,
         service: &str,
@@ -256,7 +324,7 @@ impl AnswerCache {
         }
     }
 
-    pub(super) fn insert(
+    fn insert(
         &mut self,
         question: &QuestionSection<'_>,
         (answer, name): (CachedAnswer, Option<LookupName>),

@@ -91,17 +91,16 @@ pub mod query;
 pub mod text;
 
 use self::answer::{Answer, AnswerContext};
-use self::cache::{AnswerCache, CacheDependency, CachedAnswer};
+use self::cache::{AnswerCache, BuiltAnswer};
 use self::chain::LookupObserver as _;
 pub use self::config::ResponderConfig;
 use self::consumers::ConsumerObserver;
-use self::denials::{DenialKey, DenialKind};
 pub use self::query::{BuildQueryError, QueryOptions, build_query};
-use self::reason::{ExtendedErrorKind, NxDomainReason};
-use self::resolve::{DnsClient, LookupOutcome};
-use self::target::{MatchedZone, NameKind};
-use self::upstream::{PendingLookup, UpstreamResult, UpstreamSource};
+use self::reason::ExtendedErrorKind;
+use self::resolve::DnsClient;
+use self::upstream::{PendingLookup, UpstreamSource};
 pub use self::wire::cookie::CookieSecret;
+use self::wire::encoded_answer::EncodedAnswer;
 use self::wire::message::{ResponseEnvelope, ScratchBuffers};
 use self::wire::question::{CLASS_CHAOS, QueryParseError, Question};
 
@@ -287,7 +286,7 @@ fn answer_if_denied_or_chaos(
     None
 }
 
-/// Answers a query from the cache, or else by looking up its name.
+/// Runs the stages that follow the parsing of `question`. The caches skip some of them.
 fn respond_with_lookup(
     envelope: &ResponseEnvelope<'_>,
     question: &Question<'_>,
@@ -298,31 +297,30 @@ fn respond_with_lookup(
     let context = envelope.context;
     let DnsWorker { rng, recorder, cache, scratch } = worker;
     let mut observer = ConsumerObserver { recorder: recorder.as_mut(), envelope, name: None };
+    let mut write = |encoded: &EncodedAnswer, rng: &mut fastrand::Rng| {
+        let is_truncated = wire::message::write_message(envelope, encoded, scratch, rng, out);
+        envelope.stats(encoded, is_truncated)
+    };
     if let Some((encoded, name)) = cache.as_mut().and_then(|cache| cache.get(question, context)) {
         observer.record(name, encoded.rcode != ResponseCode::NXDomain);
-        let is_truncated = wire::message::write_message(envelope, encoded, scratch, rng, out);
-        let stats = envelope.stats(encoded, is_truncated);
-        return QueryDisposition::Reply(AnswerStats { is_cached: true, ..stats });
+        return QueryDisposition::Reply(AnswerStats { is_cached: true, ..write(encoded, rng) });
     }
+
+    // Stage 2: classify the name.
     let target = target::classify_name(section, context);
-    let outcome =
-        resolve::resolve_target(section, &target, DnsClient::from_question(question), context);
+
+    // Stage 3: look the target up.
+    let client = DnsClient::from_question(question);
+    let outcome = resolve::resolve_target(section, &target, client, context);
     let answer_context = AnswerContext { question: section, target: &target, context };
-    if let LookupOutcome::NxDomain(reason) = outcome
-        && let Some(key) = DenialKey::new(DenialKind::NxDomain, &answer_context)
-        && let Some(cache) = cache
-        && let Some(encoded) = cache.denials.get(key, context.view)
+    if let Some(cache) = cache
+        && let Some(stats) = cache.reuse_denial(&answer_context, &outcome, |it| write(it, rng))
     {
-        encoded.ede = Some(ExtendedErrorKind::NxDomain(reason));
         observer.on_lookup(&answer_context, &outcome);
-        let is_truncated = wire::message::write_message(envelope, encoded, scratch, rng, out);
-        let stats = envelope.stats(encoded, is_truncated);
-        if let (NxDomainReason::UnknownService, NameKind::Service(lookup)) = (reason, &target.kind)
-        {
-            cache.insert_unknown_service(section, &lookup.name, key, context);
-        }
         return QueryDisposition::Reply(stats);
     }
+
+    // Stage 4: build the records.
     let (answer, dependency) = chain::build_answer_and_follow_cnames(
         &answer_context,
         &outcome,
@@ -333,39 +331,17 @@ fn respond_with_lookup(
     if !answer.pending.is_empty() {
         return QueryDisposition::Fetch(answer.pending);
     }
+
+    // Stage 5: encode them, and write the response.
     let is_compressed = context.config.is_compression_enabled();
     let Ok(encoded) = wire::encoded_answer::encode_answer(&answer, Some(section), is_compressed)
     else {
         return QueryDisposition::Reply(write_servfail(envelope, out));
     };
-    let is_truncated = wire::message::write_message(envelope, &encoded, scratch, rng, out);
-    let stats = envelope.stats(&encoded, is_truncated);
-    let Some(cache) = cache else { return QueryDisposition::Reply(stats) };
-    let denial = match (&outcome, &*answer.authorities) {
-        (LookupOutcome::NxDomain(_), _) => Some(DenialKind::NxDomain),
-        (LookupOutcome::Instances(_), [soa]) if dependency.is_some() => {
-            Some(DenialKind::NoData(soa.record.ttl))
-        }
-        _ => None,
-    };
-    if let Some(key) = denial.and_then(|kind| DenialKey::new(kind, &answer_context)) {
-        cache.denials.insert(key, encoded, context.view);
-        if let LookupOutcome::Instances(service) = outcome {
-            let dependency = CacheDependency::for_service(service, context.view);
-            cache.insert(section, (CachedAnswer::NoData(key), observer.name), dependency, context);
-        }
-        return QueryDisposition::Reply(stats);
-    }
-    let dependency = match (target.zone, &outcome) {
-        (MatchedZone::Outside, LookupOutcome::FromRecursor(UpstreamResult::Answered(answer)))
-            if is_compressed =>
-        {
-            CacheDependency::for_recursor_answer(answer, question)
-        }
-        _ => dependency,
-    };
-    if let Some(dependency) = dependency {
-        cache.insert(section, (CachedAnswer::Encoded(encoded), observer.name), dependency, context);
+    let stats = write(&encoded, rng);
+    if let Some(cache) = cache {
+        let built = BuiltAnswer { answer: &answer, encoded, dependency, name: observer.name };
+        cache.store(question, &answer_context, &outcome, built);
     }
     QueryDisposition::Reply(stats)
 }
