@@ -174,10 +174,15 @@ impl Drop for SmallDisk {
 fn follower_restarted_on_full_disk_serves_stale_data_until_space_is_freed() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let disk = SmallDisk::mount();
-    let leader = TestAgent::server(dirs[0].path()).start();
-    let _second = leader.peer_server("n2", dirs[1].path()).start();
+    // The large writes can slow a busy disk so much that the servers lengthen their timeouts. That
+    // restarts Raft, which leaves the result of a write in flight unknown. These are the longest.
+    let timeouts = ["-hcl", "performance { raft_multiplier = 10 }"];
+    let leader = TestAgent::server(dirs[0].path()).args(timeouts).start();
+    let _second = leader.peer_server("n2", dirs[1].path()).args(timeouts).start();
     let pid_file = format!("-pid-file={}", disk.path("pid").display());
-    let start = |arguments: &[&str]| leader.peer_server("n3", &disk.path("data")).args(arguments);
+    let start = |arguments: &[&str]| {
+        leader.peer_server("n3", &disk.path("data")).args(timeouts).args(arguments)
+    };
     let follower = start(&[]).start();
     wait_until("all three servers are voters", || {
         let peers = leader.http_ok("GET", "/v1/operator/raft/configuration", "");
@@ -197,9 +202,9 @@ fn follower_restarted_on_full_disk_serves_stale_data_until_space_is_freed() {
     fill_disk(&disk.path("more-filler"), 0);
     // The backlog needs many Raft messages, so the disk fails before the follower has caught up.
     for _ in 0..30 {
-        put_until_acknowledged(&leader, "backlog", &vec![b'x'; 500_000]);
+        leader.http_ok("PUT", "/v1/kv/backlog", &"x".repeat(500_000));
     }
-    put_until_acknowledged(&leader, "missed", b"x");
+    leader.http_ok("PUT", "/v1/kv/missed", "x");
 
     let follower = start(&[&pid_file]).start();
     assert_eq!(sample_answer_count(&follower), 1);
@@ -210,10 +215,4 @@ fn follower_restarted_on_full_disk_serves_stale_data_until_space_is_freed() {
 
     fs::remove_file(disk.path("filler")).unwrap();
     wait_until("the follower has caught up", || has_key(&follower, "missed"));
-}
-
-/// Large writes on a busy machine make the servers adapt their timeouts, which interrupts a write.
-fn put_until_acknowledged(agent: &TestAgent, key: &str, value: &[u8]) {
-    let path = format!("/v1/kv/{key}");
-    wait_until("the write is acknowledged", || agent.http("PUT", &path, value).0 == 200);
 }

@@ -75,7 +75,7 @@ pub async fn call_enrolment(
         write_message(&mut stream, request, REQUEST_BYTES_MAX).await?;
         read_message(&mut stream, RESPONSE_BYTES_MAX).await
     };
-    match timeout(RESPONSE_TIMEOUT, exchange).await {
+    match timeout(CALLER_TIMEOUT, exchange).await {
         Ok(response) => response.map_err(|error| failed(&error.to_string())),
         Err(_) => Err(failed("the server did not respond in time")),
     }
@@ -146,6 +146,10 @@ const RESPONSE_BYTES_MAX: usize = 64 * 1024;
 
 /// The time limit for answering a request, which may wait for a leader election.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A caller gives up sooner, because a change of either address loses the response without an error. It
+/// exceeds the default wait for a leader, and a repeated request changes nothing.
+const CALLER_TIMEOUT: Duration = Duration::from_secs(10);
 
 const RATE_WINDOW: Duration = Duration::from_secs(10);
 

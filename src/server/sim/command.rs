@@ -221,7 +221,12 @@ fn run_seeds(seeds: Range<u64>, on_failure: OnFailure) -> Result<String, String>
             threads.spawn(work);
         }
     });
-    let totals = lock(&totals).summary(started.elapsed());
+    let totals = lock(&totals);
+    let has_checked_ok = totals.runs < RUNS_WITH_OK_VERDICT || totals.ok_verdicts > 0;
+    let totals = totals.summary(started.elapsed());
+    if !has_checked_ok {
+        return Err(format!("{totals}\nno run has checked a verdict of OK\n"));
+    }
     let failures = lock(&failures);
     let Some((seed, violations)) = failures.first_key_value() else { return Ok(totals) };
     let details = match on_failure {
@@ -250,3 +255,6 @@ const SHORT_SEED_COUNT: u64 = 1;
 /// Number of randomly generated fault scripts (seeds) that `cargo sim` runs by default, as does
 /// `cargo test` with `LICTOR_LONG_TESTS` set.
 const DEFAULT_SEED_COUNT: u64 = 25;
+
+/// This many seeds include several in which a server says "OK" despite the faults.
+const RUNS_WITH_OK_VERDICT: u64 = 500;

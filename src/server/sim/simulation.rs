@@ -438,15 +438,8 @@ impl Simulation {
             stopping.wait_for_exit().await;
         }
         self.start_all();
-        let all_run = |_: &SimServers| hosts.running().len() == all.len();
-        let wait = || self.wait_until("all agents are running again", all_run);
-        // A new address can lose the response to an enrolment, which then waits for its timeout.
-        let may_lose_enrolment = script.protection == Protection::Enrolled
-            && script.has_node_action(NodeAction::Renumber);
-        match wait().await {
-            Err(_) if may_lose_enrolment => wait().await,
-            result => result,
-        }
+        self.wait_until("all agents are running again", |_| hosts.running().len() == all.len())
+            .await
     }
 
     /// Returns whether the leader lists the server as a cluster member.

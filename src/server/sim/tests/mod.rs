@@ -96,6 +96,14 @@ fn seeds() {
     assert!(is_success, "\n{text}");
 }
 
+/// The invariant for "OK" proves nothing unless a server gives that verdict.
+#[test]
+fn verdict_of_ok_is_checked_after_a_harmless_fault() {
+    let script = "servers 3\nagents 1\nunrepaired\n1s pause a1 500ms\n".parse().unwrap();
+    let report = run_catching_panics(&script);
+    assert_eq!((report.violations, report.has_said_ok), (Vec::new(), true));
+}
+
 fn check_script_file(path: &Path) {
     let script: SimScript = fs::read_to_string(path).unwrap().parse().unwrap();
     let violations = run_catching_panics(&script).violations;
