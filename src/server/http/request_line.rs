@@ -7,6 +7,9 @@
 //! command and libraries encode their URLs. For later bytes, only hyper knows whether they belong
 //! to a request line or a body.
 
+use std::borrow::Cow;
+
+use percent_encoding::{AsciiSet, percent_encode};
 use tokio::io::ReadBuf;
 
 /// Rewrites the bytes read from a connection until the end of its first line.
@@ -32,7 +35,9 @@ impl RequestLineEncoder {
         let end = arrived.iter().position(|byte| *byte == b'\n');
         self.is_in_first_line = end.is_none();
         let (line, rest) = arrived.split_at(end.unwrap_or(arrived.len()));
-        let Some(mut encoded) = encode_illegal_bytes(line, b" ") else { return Vec::new() };
+        let Some(mut encoded) = encode_illegal_bytes(line, ILLEGAL_IN_LINE) else {
+            return Vec::new();
+        };
         encoded.extend_from_slice(rest);
         buffer.set_filled(before);
         let overflow = encoded.split_off(encoded.len().min(buffer.remaining()));
@@ -41,27 +46,18 @@ impl RequestLineEncoder {
     }
 }
 
-/// Returns `None` if `url` needs no encoding. The `separators` are left as they are.
-pub(super) fn encode_illegal_bytes(url: &[u8], separators: &[u8]) -> Option<Vec<u8>> {
-    let is_illegal = |byte| needs_percent_encoding(byte) && !separators.contains(&byte);
-    if !url.iter().any(|byte| is_illegal(*byte)) {
-        return None;
-    }
-    let mut encoded = Vec::with_capacity(url.len() * 2);
-    for &byte in url {
-        if is_illegal(byte) {
-            encoded.extend_from_slice(format!("%{byte:02X}").as_bytes());
-        } else {
-            encoded.push(byte);
-        }
-    }
-    Some(encoded)
+/// Returns `None` if `text` needs no encoding.
+pub(super) fn encode_illegal_bytes(text: &[u8], illegal: &'static AsciiSet) -> Option<Vec<u8>> {
+    let encoded = Cow::from(percent_encode(text, illegal));
+    (encoded.len() != text.len()).then(|| encoded.into_owned().into_bytes())
 }
 
-/// Returns whether hyper would reject a URL containing this byte, or truncate the URL at it.
-fn needs_percent_encoding(byte: u8) -> bool {
-    matches!(byte, b' ' | b'"' | b'<' | b'>' | b'#' | b'`' | 0x80..)
-}
+/// hyper rejects a URL with one of these bytes or a non-ASCII one, or truncates the URL there.
+pub(super) const ILLEGAL_IN_URL: &AsciiSet = &ILLEGAL_IN_LINE.add(b' ');
+
+/// In a request line, spaces separate the URL from the method and the version.
+const ILLEGAL_IN_LINE: &AsciiSet =
+    &AsciiSet::EMPTY.add(b'"').add(b'<').add(b'>').add(b'#').add(b'`');
 
 #[cfg(test)]
 mod tests {

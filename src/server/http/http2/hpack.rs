@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use httlib_huffman::DecoderSpeed;
 
-use crate::http::request_line::encode_illegal_bytes;
+use crate::http::request_line::{ILLEGAL_IN_URL, encode_illegal_bytes};
 
 #[derive(Default)]
 pub(super) struct HeaderRewriter {
@@ -98,7 +98,7 @@ impl HeaderField {
                 name == b":path"
             }
         };
-        let encoded = is_path.then(|| encode_illegal_bytes(&self.value, b"")).flatten();
+        let encoded = is_path.then(|| encode_illegal_bytes(&self.value, ILLEGAL_IN_URL)).flatten();
         write_string(output, encoded.as_ref().unwrap_or(&self.value));
     }
 
