@@ -48,7 +48,7 @@ fn apply_commands(catalog: &mut Catalog, commands: impl IntoIterator<Item = Comm
         let revision = Revision(catalog.table_revisions().applied.0 + 1);
         apply::apply(catalog, revision, Now(0), &command);
     }
-    assert_eq!(catalog.audit(), Vec::<String>::new());
+    assert_eq!(catalog.find_violations(), Vec::<String>::new());
 }
 
 /// Formats a plan with one line per command, per service whose tags were overridden in the catalog,

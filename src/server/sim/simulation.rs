@@ -501,7 +501,7 @@ impl Simulation {
                     .violations
                     .push(format!("n{number} has a different catalog than n{}", members[0]));
             }
-            let audited = view.audit();
+            let audited = view.find_violations();
             report
                 .violations
                 .extend(audited.into_iter().map(|violation| format!("n{number}: {violation}")));

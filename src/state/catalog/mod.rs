@@ -7,7 +7,7 @@
 //! - Cloning a [`Catalog`] only increments a few reference counts; the clone shares its data with
 //!   the original. A published clone ([`View`]) is immutable.
 //! - Every instance references its node and checks, so readers need no joins.
-//! - [`Catalog::audit`] checks every invariant between the maps and finds no violation after any
+//! - [`Catalog::find_violations`] checks every invariant between the maps and finds no violation after any
 //!   command.
 //!
 //! A *backup* is the serialized state. An `Archive` is the compressed, checksummed snapshot file
@@ -85,7 +85,7 @@ mod edit_locks;
 
 mod intern;
 
-mod audit;
+mod invariants;
 
 pub mod fixture;
 

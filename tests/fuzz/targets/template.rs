@@ -37,7 +37,7 @@ pub(crate) fn template(bytes: &[u8]) {
     let command = Command::PreparedQueryCreate(Box::new(query));
     let (reply, _) = apply(&mut catalog, Revision(1), Now(0), &command);
     assert_eq!(reply, Reply::Done(Revision(1)));
-    assert_eq!(catalog.audit(), Vec::<String>::new());
+    assert_eq!(catalog.find_violations(), Vec::<String>::new());
     for asked in [name.clone(), format!("{name}{suffix}"), format!("{name}{suffix}").to_uppercase()]
     {
         match catalog.resolve_prepared_query(&asked) {

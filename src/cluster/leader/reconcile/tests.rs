@@ -103,7 +103,7 @@ fn apply_all(catalog: &mut Catalog, commands: &[Command]) {
         let (reply, _) = apply::apply(catalog, revision, Now(0), command);
         assert!(matches!(reply, Reply::Done(_) | Reply::Transacted(_)), "{command:?}: {reply:?}");
     }
-    assert_eq!(catalog.audit(), Vec::<String>::new());
+    assert_eq!(catalog.find_violations(), Vec::<String>::new());
 }
 
 fn format_command(command: &Command) -> String {

@@ -260,7 +260,7 @@ async fn state_survives_restart_after_log_purge() {
     for dir in [dir.path(), copy.path()] {
         let (node, reader) = start_node(Some(dir)).await;
         assert_eq!(rows(&reader.load()), before);
-        assert_eq!(reader.load().audit(), Vec::<String>::new());
+        assert_eq!(reader.load().find_violations(), Vec::<String>::new());
         write_keys(&node, 10..20).await;
         node.shutdown().await.unwrap();
     }

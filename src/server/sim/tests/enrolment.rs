@@ -48,7 +48,7 @@ async fn join_token_admits_exactly_as_many_machines_as_it_has_uses() {
             }
             let tokens = view.acl_tokens();
             assert_eq!(tokens.iter().filter(|it| !it.is_anonymous()).count(), admitted.len());
-            assert_eq!(view.audit(), Vec::<String>::new());
+            assert_eq!(view.find_violations(), Vec::<String>::new());
         }
         servers.stop().await;
     }

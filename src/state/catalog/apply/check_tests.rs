@@ -6,7 +6,7 @@ use lictor_base::model::check::Check;
 use serde_json::{Value, json};
 
 use crate::catalog::fixture::restore::{
-    apply_and_audit, commit_restore_command, upload_backup_chunk_command,
+    apply_and_check, commit_restore_command, upload_backup_chunk_command,
 };
 use crate::catalog::{Catalog, Command, backup};
 
@@ -17,7 +17,7 @@ fn register(catalog: &mut Catalog, mut fields: Value) {
     fields["machine"]["address"] = "192.0.2.1".into();
     let mut command: Command = serde_json::from_value(fields).unwrap();
     command.track_check_history();
-    apply_and_audit(catalog, &command);
+    apply_and_check(catalog, &command);
 }
 
 /// Registers the check `c` of a live agent, and returns its stored form.
@@ -34,8 +34,8 @@ fn read_check(catalog: &Catalog) -> Arc<Check> {
 /// Restores the catalog from its own backup, and returns the check `c`.
 fn restore(catalog: &mut Catalog) -> Arc<Check> {
     let upload = upload_backup_chunk_command("r", 0, &backup::encode(catalog));
-    apply_and_audit(catalog, &upload);
-    apply_and_audit(catalog, &commit_restore_command("r", 1));
+    apply_and_check(catalog, &upload);
+    apply_and_check(catalog, &commit_restore_command("r", 1));
     read_check(catalog)
 }
 

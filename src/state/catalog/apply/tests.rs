@@ -44,7 +44,7 @@ pub(super) fn check(lines: &str, inspect: impl FnOnce(&Catalog) -> String, expec
         };
         let wakes = if changes.topics.is_empty() { "" } else { ", wakes" };
         writeln!(output, "{revision} {line}: {reply}{wakes}").unwrap();
-        assert_eq!(catalog.audit(), Vec::<String>::new(), "after {line}");
+        assert_eq!(catalog.find_violations(), Vec::<String>::new(), "after {line}");
     }
     expected.assert_eq(&format!("{output}{}\n", inspect(&catalog)));
 }
@@ -367,7 +367,11 @@ fn replicas_stay_byte_identical_under_random_commands() {
             assert_eq!(reply, other_reply, "seed {seed}");
             assert_eq!(changes.rows, other_changes.rows, "seed {seed}");
             assert_eq!(changes.deleted_trees, other_changes.deleted_trees, "seed {seed}");
-            assert_eq!(one.audit(), Vec::<String>::new(), "seed {seed}, {revision}: {command:?}");
+            assert_eq!(
+                one.find_violations(),
+                Vec::<String>::new(),
+                "seed {seed}, {revision}: {command:?}"
+            );
         }
         assert!(one.rows().eq(other.rows()), "seed {seed}");
     }

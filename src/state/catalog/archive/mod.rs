@@ -9,7 +9,7 @@
 //!
 //! Both directions stream: writing needs memory for one row, and reading for the resulting catalog.
 //! [`read()`] succeeds only after verifying the gzip and tar layers, the checksums, the state, the
-//! audit and the trailer.
+//! invariants and the trailer.
 //!
 //! Limits:
 //! [`lictor_base::model::limits::SNAPSHOT_STATE_BYTES_MAX`], [`lictor_base::model::limits::SNAPSHOT_META_BYTES_MAX`], [`lictor_base::model::limits::SNAPSHOT_PADDING_BYTES_MAX`].

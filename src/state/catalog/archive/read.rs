@@ -218,7 +218,7 @@ impl SnapshotFiles {
         // Use the Raft index from `meta.json` as the catalog's revision. In Consul's snapshots it
         // can exceed the index in `state.bin`, which ignores log entries that changed no table.
         catalog.tables.applied = Revision(meta.index);
-        match catalog.audit_loaded().first() {
+        match catalog.find_violations_after_load().first() {
             None => Ok(Archive { meta, catalog, provenance }),
             Some(violation) => Err(ArchiveError::State(violation.clone())),
         }

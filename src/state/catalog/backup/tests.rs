@@ -27,7 +27,7 @@ fn backup_round_trips() {
         let bytes = encode(&before);
         let after = decode(&bytes).unwrap();
         assert!(before.rows().eq(after.rows()), "seed {seed}");
-        assert_eq!(after.audit(), Vec::<String>::new(), "seed {seed}");
+        assert_eq!(after.find_violations(), Vec::<String>::new(), "seed {seed}");
         assert_eq!(encode(&after), bytes, "seed {seed}");
     }
 }

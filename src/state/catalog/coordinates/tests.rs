@@ -50,7 +50,7 @@ fn apply_all(catalog: &mut Catalog, lines: &[&str]) -> Vec<bool> {
     let mut wakes = Vec::new();
     for (revision, line) in (1..).zip(lines) {
         let (_, changes) = apply(catalog, Revision(revision), Now(0), &parse_command(line));
-        assert_eq!(catalog.audit(), Vec::<String>::new(), "after {line}");
+        assert_eq!(catalog.find_violations(), Vec::<String>::new(), "after {line}");
         wakes.push(!changes.topics.is_empty());
     }
     wakes

@@ -99,11 +99,11 @@ fn apply_lines(lines: &str) -> (Catalog, String) {
         };
         let wakes = if changes.topics.is_empty() { "" } else { ", wakes" };
         writeln!(output, "{line}: {reply}{wakes}").unwrap();
-        assert_eq!(catalog.audit(), Vec::<String>::new(), "after {line}");
+        assert_eq!(catalog.find_violations(), Vec::<String>::new(), "after {line}");
     }
     let restored = backup::decode(&backup::encode(&catalog)).unwrap();
     assert!(catalog.rows().eq(restored.rows()));
-    assert_eq!(restored.audit(), Vec::<String>::new());
+    assert_eq!(restored.find_violations(), Vec::<String>::new());
     (restored, output)
 }
 

@@ -13,7 +13,7 @@ use crate::acl::stored::{AclToken, SecretHash};
 use crate::catalog::apply::apply;
 use crate::catalog::command::RestoreSettings;
 use crate::catalog::command::{AclDelete, AclRevocationsRecord};
-use crate::catalog::fixture::restore::apply_and_audit;
+use crate::catalog::fixture::restore::apply_and_check;
 use crate::catalog::revocation::TokenRestoreOptions;
 use crate::catalog::{Catalog, Command, CommandLevel, backup};
 
@@ -100,7 +100,7 @@ fn token_that_is_deleted_during_the_upload_stays_deleted() {
     let commands = live.plan_restore("r", RestoreSettings::default()).unwrap();
     delete(&mut live, 1);
     for command in &commands {
-        apply_and_audit(&mut live, command);
+        apply_and_check(&mut live, command);
     }
     assert!(tokens(&live).is_empty());
 }
@@ -139,7 +139,7 @@ fn caller_keeps_its_rights_and_other_tokens_get_those_of_the_backup() {
     let set_policy = |catalog: &mut Catalog, access: &str| {
         let rules = json!([{ "subject": { "whole": "acl" }, "access": access }]);
         let policy = json!({ "op": "acl_policy_set", "id": id(7), "name": "ops", "rules": rules });
-        apply_and_audit(catalog, &serde_json::from_value(policy).unwrap());
+        apply_and_check(catalog, &serde_json::from_value(policy).unwrap());
     };
     let rules = |catalog: &Catalog, number| {
         let grants = catalog.grants_for_secret(secret(number)).unwrap();
@@ -148,7 +148,7 @@ fn caller_keeps_its_rights_and_other_tokens_get_those_of_the_backup() {
     let mut live = recording_catalog(&[]);
     set_policy(&mut live, "read");
     let role = json!({ "op": "acl_role_set", "id": id(8), "name": "ops", "policies": [id(7)] });
-    apply_and_audit(&mut live, &serde_json::from_value(role).unwrap());
+    apply_and_check(&mut live, &serde_json::from_value(role).unwrap());
     for number in [1, 2] {
         create(&mut live, &AclToken { roles: vec![id(8)], ..token(number) });
     }
@@ -168,7 +168,7 @@ fn restore(live: &mut Catalog, backup: &Catalog, options: TokenRestoreOptions) -
     let deleted = backup.prepare_tokens_for_restore(live, options, &|| id(9));
     let settings = RestoreSettings { revives_tokens: options.revives_tokens, ..Default::default() };
     for command in backup.plan_restore("r", settings).unwrap() {
-        apply_and_audit(live, &command);
+        apply_and_check(live, &command);
     }
     numbers(&deleted)
 }
@@ -184,15 +184,15 @@ fn recording_catalog(numbers: &[usize]) -> Catalog {
 
 fn start_recording(catalog: &mut Catalog, initial_secret: Option<SecretHash>) {
     let command = Command::AclRevocationsRecord(AclRevocationsRecord { initial_secret });
-    apply_and_audit(catalog, &command);
+    apply_and_check(catalog, &command);
 }
 
 fn create(catalog: &mut Catalog, token: &AclToken) {
-    apply_and_audit(catalog, &Command::AclTokenSet(Box::new(token.clone())));
+    apply_and_check(catalog, &Command::AclTokenSet(Box::new(token.clone())));
 }
 
 fn delete(catalog: &mut Catalog, number: usize) {
-    apply_and_audit(catalog, &Command::AclTokenDelete(AclDelete { id: id(number) }));
+    apply_and_check(catalog, &Command::AclTokenDelete(AclDelete { id: id(number) }));
 }
 
 fn tokens(catalog: &Catalog) -> Vec<usize> {

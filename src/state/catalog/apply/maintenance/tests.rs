@@ -51,7 +51,7 @@ pub(in crate::catalog::apply) fn check_at_level(mut level: CommandLevel, script:
             let revision = Revision(catalog.tables.applied.0 + 1);
             apply_at_level(&mut catalog, revision, now, command, level);
         }
-        assert_eq!(catalog.audit(), [""; 0]);
+        assert_eq!(catalog.find_violations(), [""; 0]);
         catalog = backup::decode(&backup::encode(&catalog)).unwrap();
         let instances = catalog.services().flat_map(|it| it.instances.values());
         let held = instances.filter(|it| {

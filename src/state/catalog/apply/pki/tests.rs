@@ -42,7 +42,7 @@ impl Cluster {
         let command: Command = rmp_serde::from_slice(&bytes).unwrap();
         let before = self.catalog.clone();
         let (reply, changes) = apply(&mut self.catalog, next_revision(&before), self.now, &command);
-        assert_eq!(self.catalog.audit(), Vec::<String>::new());
+        assert_eq!(self.catalog.find_violations(), Vec::<String>::new());
         let changed: Vec<RowKey> = (before.row_keys().chain(self.catalog.row_keys()))
             .filter(|key| *key != RowKey::Tables && before.row(key) != self.catalog.row(key))
             .collect();

@@ -60,11 +60,12 @@ pub(super) fn restore(
     let decoded = staged.decoder.clone();
     let decode_result =
         decoded.and_then(|decoder| decoder.finish().map_err(|error| error.to_string()));
-    let audited = decode_result.and_then(|restored| match restored.audit_loaded().first() {
-        None => Ok(restored),
-        Some(violation) => Err(violation.clone()),
-    });
-    let restored = match audited {
+    let checked =
+        decode_result.and_then(|restored| match restored.find_violations_after_load().first() {
+            None => Ok(restored),
+            Some(violation) => Err(violation.clone()),
+        });
+    let restored = match checked {
         Ok(restored) => restored,
         Err(reason) => {
             discard_uploaded_backup_chunks(catalog, changes);

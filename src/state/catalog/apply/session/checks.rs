@@ -86,7 +86,7 @@ mod tests {
     use crate::catalog::Command;
     use crate::catalog::apply::apply;
     use crate::catalog::fixture::parse_command;
-    use crate::catalog::fixture::restore::apply_and_audit;
+    use crate::catalog::fixture::restore::apply_and_check;
     use crate::catalog::reply::Topic;
     use crate::catalog::row::RowKey;
 
@@ -102,13 +102,13 @@ mod tests {
                 "definition": definition,
             }],
         });
-        apply_and_audit(catalog, &serde_json::from_value(command).unwrap());
+        apply_and_check(catalog, &serde_json::from_value(command).unwrap());
     }
 
     fn create(catalog: &mut Catalog, line: &str, name: &str) {
         let Command::SessionCreate(mut session) = parse_command(line) else { panic!("{line}") };
         name.clone_into(&mut session.name);
-        apply_and_audit(catalog, &Command::SessionCreate(session));
+        apply_and_check(catalog, &Command::SessionCreate(session));
     }
 
     fn statuses(catalog: &Catalog) -> Vec<&str> {
@@ -138,7 +138,7 @@ mod tests {
         create(&mut catalog, "session 1 n release a", "standby");
         let service = json!({ "id": "db", "name": "db", "tags": ["new"] });
         let command = json!({ "op": "register", "node": "n", "service": service });
-        apply_and_audit(&mut catalog, &serde_json::from_value(command).unwrap());
+        apply_and_check(&mut catalog, &serde_json::from_value(command).unwrap());
         assert_eq!(catalog.sessions().count(), 1);
     }
 
@@ -154,7 +154,7 @@ mod tests {
         assert_eq!(statuses(&catalog), ["passing"; 3]);
         let serial = catalog.dns_serial();
         let (_, changes) = apply(&mut catalog, Revision(100), Now(0), &parse_command("destroy 1"));
-        assert_eq!(catalog.audit(), Vec::<String>::new());
+        assert_eq!(catalog.find_violations(), Vec::<String>::new());
         assert_eq!(catalog.sessions().count(), 0);
         assert_eq!(statuses(&catalog), ["critical"; 3]);
         assert_ne!(catalog.dns_serial(), serial);

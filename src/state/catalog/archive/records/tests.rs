@@ -29,7 +29,7 @@ fn load_and_summarize(mut bytes: &[u8]) -> String {
         Ok(loaded) => loaded,
         Err(error) => return error,
     };
-    assert_eq!(catalog.audit(), Vec::<String>::new());
+    assert_eq!(catalog.find_violations(), Vec::<String>::new());
     let mut lines: Vec<_> =
         table_stats(&catalog).iter().map(|kind| format!("{} {}", kind.count, kind.name)).collect();
     lines.extend(provenance.skipped.iter().map(|skipped| format!("left out {skipped}")));

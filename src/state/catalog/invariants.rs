@@ -14,15 +14,15 @@ impl Catalog {
     /// Returns a message for each violated invariant. A non-empty result after a command indicates
     /// a bug.
     #[must_use]
-    pub fn audit(&self) -> Vec<String> {
-        let mut violations = self.audit_loaded();
+    pub fn find_violations(&self) -> Vec<String> {
+        let mut violations = self.find_violations_after_load();
         self.check_service_invariants(&mut violations);
         violations
     }
 
-    /// Audits a catalog that was just loaded from rows in their order. This omits the indexes of
+    /// Checks a catalog that was just loaded from rows in their order. This omits the indexes of
     /// instances, which loading has derived, and which take seconds to check in a large catalog.
-    pub(in crate::catalog) fn audit_loaded(&self) -> Vec<String> {
+    pub(in crate::catalog) fn find_violations_after_load(&self) -> Vec<String> {
         let mut violations = Vec::new();
         self.check_node_invariants(&mut violations);
         self.check_session_invariants(&mut violations);
