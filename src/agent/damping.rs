@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::report::history::{FLAP_FAILURES, is_flapping};
+use lictor_base::model::report::recent_changes::{FLAP_FAILURES, is_flapping};
 use lictor_base::model::time::Now;
 
 #[derive(Debug, Default)]

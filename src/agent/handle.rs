@@ -15,7 +15,7 @@ use lictor_base::model::limits::{
 use lictor_base::model::maintenance::RerunWait;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::principal::Principal;
-use lictor_base::model::report::history::{Author, ChangeHistory, ChangeSource};
+use lictor_base::model::report::recent_changes::{Author, ChangeRecorder, ChangeSource};
 use lictor_base::problems::ProblemList;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use lictor_state::acl::{Authorizer, TokenResolver};
@@ -62,7 +62,7 @@ pub struct Agent {
     leave: mpsc::Sender<LeaveRequest>,
     late_checks: Arc<ArcSwap<Vec<LateChecks>>>,
     /// Recent status changes of the local checks.
-    pub history: ChangeHistory,
+    pub recent_changes: ChangeRecorder,
     pub problems: ProblemList,
     events: Arc<SharedEventLog>,
     remote_jobs: RemoteJobRunner,
@@ -143,7 +143,7 @@ impl Agent {
             clock,
             tasks.clone(),
         )?;
-        let history = task.history.clone();
+        let recent_changes = task.recent_changes.clone();
         let problems = options.problems.clone();
         let late_checks = Arc::clone(&task.late_checks.published);
 
@@ -186,7 +186,7 @@ impl Agent {
             progress,
             leave,
             late_checks,
-            history,
+            recent_changes,
             problems,
             events,
             remote_jobs,
@@ -389,7 +389,7 @@ impl Agent {
     /// fails, or if the agent has already stopped syncing.
     pub async fn leave(&self, may_return: bool) -> Result<(), AgentError> {
         let (done, reply) = oneshot::channel();
-        // With this source, the history shows a graceful leave instead of a deregistration.
+        // With this source, the recent changes show a graceful leave instead of a deregistration.
         let author = Author { source: ChangeSource::Agent, ..self.author.clone() };
         let request = LeaveRequest { may_return, author, done };
         self.leave.send(request).await.map_err(|_| shutting_down_error())?;

@@ -56,7 +56,7 @@ mod events;
 
 mod change_log;
 
-mod history;
+mod recent_changes;
 
 mod remote_job;
 

@@ -26,7 +26,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::consumers::ConsumerRecords;
 use lictor_base::model::report::explanation::ExplainRequest;
-use lictor_base::model::report::history::{HistoryEntry, HistoryLog};
+use lictor_base::model::report::recent_changes::{RecentChange, RecentChanges};
 use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
@@ -252,10 +252,10 @@ impl AgentBackend for StubBackend {
     fn dns_settings(&self) -> DnsSettings {
         DnsSettings::default()
     }
-    fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog> {
+    fn collect_recent_changes(&self) -> FanOutFuture<'_, RecentChanges> {
         let entries =
-            [HistoryEntry::for_node(&NodeName::new("secret-db1").unwrap(), "failed")].into();
-        Box::pin(async { (HistoryLog { entries, ..HistoryLog::default() }, Vec::new()) })
+            [RecentChange::for_node(&NodeName::new("secret-db1").unwrap(), "failed")].into();
+        Box::pin(async { (RecentChanges { entries, ..RecentChanges::default() }, Vec::new()) })
     }
     fn collect_missing_acl_rules(&self, _: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
         Box::pin(async { Default::default() })

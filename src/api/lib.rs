@@ -91,7 +91,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::{AuditQuery, AuditReport, Credential, Requester};
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecords};
 use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest};
-use lictor_base::model::report::history::{Author, HistoryLog};
+use lictor_base::model::report::recent_changes::{Author, RecentChanges};
 use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadOutcome, UiSettings};
@@ -224,10 +224,10 @@ pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
         None
     }
     /// Returns the recent changes to checks, services, nodes and members.
-    fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog>;
+    fn collect_recent_changes(&self) -> FanOutFuture<'_, RecentChanges>;
     /// Returns the part of that history that this agent has without asking a server.
-    fn own_change_history(&self) -> HistoryLog {
-        HistoryLog::default()
+    fn own_recent_changes(&self) -> RecentChanges {
+        RecentChanges::default()
     }
     /// Returns the reports of the live agents that have problems or cannot report them.
     fn agent_reports(&self) -> Vec<AgentReport> {

@@ -12,8 +12,8 @@ use lictor_base::model::maintenance::Maintenance;
 use lictor_base::model::name::{CheckId, NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport, ProblemSeverity};
 use lictor_base::model::report::caveat::LostInstance;
-use lictor_base::model::report::history::{HistoryEntry, HistoryKind, summarize_history};
 use lictor_base::model::report::overview::Overview;
+use lictor_base::model::report::recent_changes::{ChangeSubject, RecentChange, summarize_changes};
 use lictor_base::model::report::severity::{
     AWAITED_AGENT_WARNING, ClusterFacts, Problem, ProblemKind,
 };
@@ -73,7 +73,7 @@ impl ClusterSummary {
         summary.add_reports(&reports, acl);
         summary.name_outdated_services(&reports, acl);
         summary.add_findings_of_leader(cluster, view, backend.now(), acl);
-        let mut changes = Vec::from(backend.own_change_history().entries);
+        let mut changes = Vec::from(backend.own_recent_changes().entries);
         let now = backend.now();
         changes.retain(|it| now.since(it.time) <= DEPARTURE_PERIOD && acl.can_read_node(&it.node));
         summary.overview.notices.extend(describe_departed_machines(&changes, view));
@@ -322,7 +322,7 @@ pub fn can_read_service_of(problem: &AgentProblem, acl: &Authorizer) -> bool {
 }
 
 /// An agent that leaves removes its node, so nothing else shows that it has not returned.
-fn describe_departed_machines(changes: &[HistoryEntry], view: &View) -> Option<String> {
+fn describe_departed_machines(changes: &[RecentChange], view: &View) -> Option<String> {
     let left =
         changes.iter().filter(|it| it.state == MemberStatus::Left.as_str()).map(|it| &it.node);
     let missing =
@@ -338,16 +338,16 @@ pub(crate) fn list_names(names: BTreeSet<&NodeName>) -> Option<String> {
 }
 
 /// Returns a problem for each registered check that flaps.
-fn find_flapping_checks(changes: Vec<HistoryEntry>, view: &View, acl: &Authorizer) -> Vec<Problem> {
-    let mut by_check: BTreeMap<_, Vec<HistoryEntry>> = BTreeMap::new();
+fn find_flapping_checks(changes: Vec<RecentChange>, view: &View, acl: &Authorizer) -> Vec<Problem> {
+    let mut by_check: BTreeMap<_, Vec<RecentChange>> = BTreeMap::new();
     for entry in changes {
-        if entry.kind == HistoryKind::Check && entry.id != SERF_HEALTH {
+        if entry.kind == ChangeSubject::Check && entry.id != SERF_HEALTH {
             by_check.entry((entry.node.clone(), entry.id.clone())).or_default().push(entry);
         }
     }
-    let to_problem = |entries: &Vec<HistoryEntry>| {
-        let line = summarize_history(entries).into_iter().find(|line| line.flaps)?;
-        let HistoryEntry { node, service, id, .. } = entries.last()?;
+    let to_problem = |entries: &Vec<RecentChange>| {
+        let line = summarize_changes(entries).into_iter().find(|line| line.flaps)?;
+        let RecentChange { node, service, id, .. } = entries.last()?;
         view.node(node.folded())?.checks.get(&CheckId::new(id).ok()?)?;
         service.as_ref().is_none_or(|it| acl.can_read_service(it)).then(|| Problem {
             kind: ProblemKind::Flapping,

@@ -23,7 +23,7 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::{AuditQuery, AuditReport};
 use lictor_base::model::report::consumers::ConsumerRecords;
 use lictor_base::model::report::explanation::ExplainRequest;
-use lictor_base::model::report::history::HistoryLog;
+use lictor_base::model::report::recent_changes::RecentChanges;
 use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::time::Now;
 use lictor_base::platform::host;
@@ -356,12 +356,15 @@ impl AgentBackend for RunningAgentHandle {
         self.dns.responder.forwarded_format()
     }
 
-    fn collect_change_history(&self) -> FanOutFuture<'_, HistoryLog> {
-        Box::pin(self.diagnostics.collect_cluster_history(&self.identity.node, &self.agent.history))
+    fn collect_recent_changes(&self) -> FanOutFuture<'_, RecentChanges> {
+        Box::pin(
+            self.diagnostics
+                .collect_recent_changes(&self.identity.node, &self.agent.recent_changes),
+        )
     }
 
-    fn own_change_history(&self) -> HistoryLog {
-        self.diagnostics.own_history(&self.identity.node, &self.agent.history)
+    fn own_recent_changes(&self) -> RecentChanges {
+        self.diagnostics.own_recent_changes(&self.identity.node, &self.agent.recent_changes)
     }
 
     fn agent_reports(&self) -> Vec<AgentReport> {

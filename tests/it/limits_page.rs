@@ -231,7 +231,7 @@ fn agent_limits() -> Vec<(&'static str, String)> {
         ("concurrent host name lookups", format_count(max::LOOKUPS_RUNNING_MAX)),
         ("minimum check interval", milliseconds(max::CHECK_INTERVAL_MIN_MS)),
         ("minimum `deregister_critical_service_after`", milliseconds(max::DEREGISTER_AFTER_MIN_MS)),
-        ("history entries", format_count(max::HISTORY_ENTRIES_MAX)),
+        ("history entries", format_count(max::RECENT_CHANGES_MAX)),
         ("key or ID in an [audit record](audit.md)", format_bytes(max::AUDIT_TARGET_BYTES_MAX)),
         ("audit records per server and response", format_bytes(max::AUDIT_PAGE_BYTES_MAX)),
         ("events in a response about a service's history", format_count(max::TIMELINE_EVENTS_MAX)),

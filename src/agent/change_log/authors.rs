@@ -9,7 +9,7 @@ use std::time::Duration;
 use imbl::OrdMap;
 use lictor_base::model::check::{NODE_MAINTENANCE, is_maintenance_id};
 use lictor_base::model::name::{CheckId, ServiceId};
-use lictor_base::model::report::history::{Author, ChangeSource};
+use lictor_base::model::report::recent_changes::{Author, ChangeSource};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::CheckRegistration;

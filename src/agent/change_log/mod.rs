@@ -13,7 +13,7 @@ use lictor_base::model::check::{maintenance_reason, redacted_first_line};
 use lictor_base::model::definition::{CheckDefinition, Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId};
-use lictor_base::model::report::history::ChangeSource;
+use lictor_base::model::report::recent_changes::ChangeSource;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::repeats::{RepeatSummary, RepeatSuppressor};
 

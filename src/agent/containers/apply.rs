@@ -7,7 +7,7 @@ use lictor_base::model::address::Address;
 use lictor_base::model::definition::{Probe, ServiceDefinition};
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_base::model::report::history::requested_container_state;
+use lictor_base::model::report::recent_changes::requested_container_state;
 
 use crate::containers::{ContainerList, ContainerRegistration, SkipReason};
 use crate::local::{self, ExistingChecks};

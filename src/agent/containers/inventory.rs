@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use lictor_base::model::marker::CONTAINER_STATE_INFIX;
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_base::model::report::history::requested_container_state;
+use lictor_base::model::report::recent_changes::requested_container_state;
 use lictor_base::model::time::Now;
 
 use crate::containers::details::{

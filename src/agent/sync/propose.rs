@@ -6,7 +6,7 @@ use futures_util::{StreamExt, stream};
 use lictor_base::model::limits::SYNC_COMMANDS_MAX;
 use lictor_base::model::name::ServiceId;
 use lictor_base::model::principal::Principal;
-use lictor_base::model::report::history::Author;
+use lictor_base::model::report::recent_changes::Author;
 use lictor_base::util::lock::lock;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{Deregistration, FailoverAction};

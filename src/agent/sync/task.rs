@@ -9,7 +9,7 @@ use futures_util::future::OptionFuture;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::number::Revision;
-use lictor_base::model::report::history::Author;
+use lictor_base::model::report::recent_changes::Author;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;
 use lictor_state::acl::{Authorizer, TokenResolver};

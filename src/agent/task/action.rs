@@ -6,7 +6,7 @@ use std::time::Duration;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NameError, ServiceId};
-use lictor_base::model::report::history::{Author, ChangeSource};
+use lictor_base::model::report::recent_changes::{Author, ChangeSource};
 use lictor_state::acl::Authorizer;
 
 use crate::containers::reject_if_container_owns;

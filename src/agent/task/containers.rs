@@ -2,7 +2,7 @@
 
 use lictor_base::model::definition::Probe;
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_base::model::report::history::ChangeSource;
+use lictor_base::model::report::recent_changes::ChangeSource;
 use lictor_base::problems::ProblemSource;
 
 use crate::containers::{ContainerList, apply_containers, build_loopback_problems};

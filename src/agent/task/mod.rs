@@ -26,7 +26,7 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
-use lictor_base::model::report::history::{Author, ChangeHistory};
+use lictor_base::model::report::recent_changes::{Author, ChangeRecorder};
 use lictor_base::model::time::Now;
 use lictor_base::platform::host::boot_id;
 use lictor_base::supervise::in_current_sim_process;
@@ -114,7 +114,7 @@ pub(crate) struct AgentTask {
     alias_index: alias::AliasIndex,
     alias_tokens: alias::AliasTokens,
     log: ChangeLog,
-    pub(crate) history: ChangeHistory,
+    pub(crate) recent_changes: ChangeRecorder,
     containers: ContainerFeed,
     container_token: String,
     pub(crate) late_checks: LateCheckReporter,
@@ -197,7 +197,7 @@ impl AgentTask {
             alias_index: alias::AliasIndex::default(),
             alias_tokens: alias::AliasTokens::new(tokens, reader.clone()),
             log: ChangeLog::default(),
-            history: ChangeHistory::default(),
+            recent_changes: ChangeRecorder::default(),
             containers,
             container_token,
             late_checks: LateCheckReporter::default(),

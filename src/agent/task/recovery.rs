@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use lictor_base::model::name::CheckId;
-use lictor_base::model::report::history::Author;
+use lictor_base::model::report::recent_changes::Author;
 use lictor_base::supervise::catch_panic_async;
 use lictor_state::acl::Authorizer;
 

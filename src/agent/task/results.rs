@@ -16,7 +16,7 @@ use crate::local::{self, CheckChange};
 use crate::store::PersistedCheckState;
 use crate::sync::task::Generation;
 use crate::task::{AgentTask, FinishedRun, STATES_WRITE_DELAY};
-use crate::{alias, history};
+use crate::{alias, recent_changes};
 
 /// The consumers to notify of a new `LocalView`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -217,7 +217,7 @@ impl AgentTask {
             PublishTo::Catalog => {
                 let node = &self.options.node;
                 let now = wall_time();
-                self.history.extend(history::build_status_change_entries(
+                self.recent_changes.extend(recent_changes::build_status_change_entries(
                     node,
                     &before,
                     &self.local,

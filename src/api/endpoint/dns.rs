@@ -118,10 +118,10 @@ async fn annotate_check_failure_counts(api: &Api, explanation: &mut DnsExplanati
         return;
     }
     let backend = &api.services.backend;
-    let (history, _) = backend.collect_change_history().await;
+    let (recent, _) = backend.collect_recent_changes().await;
     let now = backend.now();
     let mut counts: HashMap<_, usize> = HashMap::new();
-    for entry in history
+    for entry in recent
         .entries
         .into_iter()
         .filter(|it| it.is_check_turning_critical() && now.since(it.time) < DAY)

@@ -3,7 +3,7 @@
 
 use axum::response::Response;
 use lictor_base::model::name::{NodeName, ServiceName};
-use lictor_base::model::report::history::Attribution;
+use lictor_base::model::report::recent_changes::Attribution;
 use lictor_base::model::report::timeline::{ServiceEvent, TimelineQuery, TimelineReport};
 use lictor_state::acl::NamedResource;
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use lictor_base::model::report::history::HistoryLine;
+use lictor_base::model::report::recent_changes::ChangeLine;
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 
@@ -91,8 +91,8 @@ impl AgentMember {
 
 #[derive(Deserialize, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct AgentHistory {
+pub(crate) struct AgentChanges {
     pub(crate) known_since: Option<String>,
     pub(crate) unanswered: Vec<String>,
-    pub(crate) summary: Vec<HistoryLine>,
+    pub(crate) summary: Vec<ChangeLine>,
 }

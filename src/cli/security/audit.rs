@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
 use lictor_base::model::report::audit::{AuditRecord, AuditReport, AuditResult, AuditTime};
-use lictor_base::model::report::history::ChangeSource;
+use lictor_base::model::report::recent_changes::ChangeSource;
 use lictor_base::model::time::{Now, PastTime};
 use lictor_base::util::terminal::escape_for_terminal;
 

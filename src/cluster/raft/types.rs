@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lictor_base::model::limits::COMMAND_BYTES_MAX;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::report::history::Attribution;
+use lictor_base::model::report::recent_changes::Attribution;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::apply::replay;
 use lictor_state::catalog::{Command, CommandLevel, Reply};

@@ -8,7 +8,7 @@ use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::report::audit::{Credential, Requester};
-use lictor_base::model::report::history::Author;
+use lictor_base::model::report::recent_changes::Author;
 use lictor_base::model::session::SessionId;
 use lictor_state::catalog::command::{FailoverAction, FailoverUpdate};
 use lictor_state::catalog::{Command, ExcerptKey, Reply};

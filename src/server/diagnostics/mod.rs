@@ -9,7 +9,7 @@ pub(crate) mod audit;
 
 mod consumers;
 
-mod history;
+mod recent_changes;
 
 mod missing_rules;
 mod timeline;
@@ -72,7 +72,8 @@ pub(crate) struct ClusterDiagnostics {
 enum DiagnosticsRequest {
     /// Requests the history of recent changes. The server checks no token, because the calling
     /// agent checks the token of its own API client.
-    History,
+    #[serde(rename = "history")]
+    RecentChanges,
     /// Requests the missing ACL rules. The principal needs ACL read access.
     MissingRules(RemotePrincipal),
     /// Reports a client agent's missing ACL rules, with the counts since its last report.
@@ -129,7 +130,7 @@ impl ClusterDiagnostics {
         body: &[u8],
     ) -> Result<Bytes, RpcError> {
         match decode_message(body)? {
-            DiagnosticsRequest::History => Ok(encode_message(&self.local_history())),
+            DiagnosticsRequest::RecentChanges => Ok(encode_message(&self.local_changes())),
             DiagnosticsRequest::MissingRules(principal) => {
                 Ok(encode_message(&self.serve_missing_rules(tokens, (&principal).into()).await?))
             }

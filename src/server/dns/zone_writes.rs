@@ -6,7 +6,7 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::limits::TSIG_FUDGE_SECONDS;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::Requester;
-use lictor_base::model::report::history::Author;
+use lictor_base::model::report::recent_changes::Author;
 use lictor_base::model::zone_update::{UpdateOutcome, UpdateReceipt, ZoneUpdate};
 use lictor_base::supervise::spawn_blocking;
 use lictor_dns::responder::primary::{PrimaryError, ZoneImport};

@@ -14,7 +14,7 @@ use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::report::audit::{
     AuditKind, AuditResult, AuditedChange, Credential, Requester,
 };
-use lictor_base::model::report::history::Author;
+use lictor_base::model::report::recent_changes::Author;
 use lictor_base::supervise::LogThrottle;
 use lictor_base::tls::ServerCertNames;
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};

@@ -8,7 +8,7 @@ use lictor_base::model::external::KUBERNETES_NODE_META_KEY;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::principal::Principal;
-use lictor_base::model::report::history::ChangeSource;
+use lictor_base::model::report::recent_changes::ChangeSource;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::process::block_in_place;
 use lictor_base::util::lock::lock;

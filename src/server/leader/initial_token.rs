@@ -10,7 +10,7 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::report::audit::{Credential, Requester};
-use lictor_base::model::report::history::Author;
+use lictor_base::model::report::recent_changes::Author;
 use lictor_cluster::raft::RaftNode;
 use lictor_state::acl::stored::{AclToken, INITIAL_MANAGEMENT_DESCRIPTION, SecretHash};
 use lictor_state::catalog::command::{AclBootstrap, AclRevocationsRecord};

@@ -23,7 +23,7 @@ use lictor_base::model::report::audit::{
     AuditCaller, AuditRecord, AuditResult, AuditTime, AuditedChange, Credential, Requester,
     StatedAuthor,
 };
-use lictor_base::model::report::history::{Author, ChangeSource};
+use lictor_base::model::report::recent_changes::{Author, ChangeSource};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::{LogThrottle, Throttle};
 use lictor_base::util::lock::lock;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use lictor_base::model::check::redacted_first_line;
 use lictor_base::model::number::Revision;
-use lictor_base::model::report::history::Attribution;
+use lictor_base::model::report::recent_changes::Attribution;
 use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::TokenGrants;

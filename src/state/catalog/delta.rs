@@ -23,10 +23,10 @@ pub struct InstanceDelta {
 /// The recent changes of a large service. They exist only in memory, so replicas may remember
 /// different periods, and all logs compare as equal.
 #[derive(Clone, Debug, Default)]
-pub(in crate::catalog) struct ChangeLog(Option<Box<RecentChanges>>);
+pub(in crate::catalog) struct ChangeLog(Option<Box<RetainedChanges>>);
 
 #[derive(Clone, Debug)]
-struct RecentChanges {
+struct RetainedChanges {
     /// `instances` has every change after this revision.
     since: Revision,
     instances: Vector<(Revision, (NodeName, ServiceId))>,
@@ -125,7 +125,7 @@ impl ServiceEntry {
             self.changes.0 = None;
             return;
         }
-        let empty = || Box::new(RecentChanges { since, instances: Vector::new() });
+        let empty = || Box::new(RetainedChanges { since, instances: Vector::new() });
         let log = self.changes.0.get_or_insert_with(empty);
         let change = (revision, key);
         if log.instances.back() != Some(&change) {

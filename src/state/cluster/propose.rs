@@ -6,7 +6,7 @@ use std::pin::Pin;
 use lictor_base::model::marker::{NO_LEADER, PERMISSION_DENIED};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
-use lictor_base::model::report::history::Author;
+use lictor_base::model::report::recent_changes::Author;
 use lictor_base::model::session::SessionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;

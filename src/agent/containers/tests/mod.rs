@@ -12,7 +12,7 @@ use lictor_base::model::config::containers::{ContainerAddress, ContainerConfig};
 use lictor_base::model::definition::{Probe, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_base::model::report::history::HistoryKind;
+use lictor_base::model::report::recent_changes::ChangeSubject;
 use lictor_base::model::time::Now;
 use lictor_base::problems::ProblemSource;
 use serde_json::{Value, json};

@@ -205,9 +205,9 @@ async fn requested_stops_and_restarts_are_not_failures_in_either_history() {
             of_catalog.extend(pair[1].describe_row(node, it));
         });
     }
-    for entries in [harness.agent.history.take_unsaved(true), of_catalog] {
+    for entries in [harness.agent.recent_changes.take_unsaved(true), of_catalog] {
         let states =
-            entries.iter().filter(|it| it.kind == HistoryKind::Check && it.state != "passing");
+            entries.iter().filter(|it| it.kind == ChangeSubject::Check && it.state != "passing");
         let states: Vec<_> = states.map(|it| it.state.as_str()).collect();
         assert_eq!(states, ["stopping", "stopping", "starting", "critical"]);
     }

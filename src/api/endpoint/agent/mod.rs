@@ -8,7 +8,7 @@ pub(crate) mod health;
 
 pub(crate) mod monitor;
 
-mod history;
+mod recent_changes;
 
 mod tasks;
 
@@ -47,7 +47,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/agent/leave", put(leave_cluster).audit(membership("leave the cluster")))
         .route("/v1/agent/host", get(get_host_info))
         .route("/v1/agent/tasks", get(tasks::list_tasks))
-        .route("/v1/agent/history", get(history::get_history))
+        .route("/v1/agent/history", get(recent_changes::get_recent_changes))
         .route("/v1/agent/version", get(get_version))
         .route("/v1/agent/monitor", get(monitor::stream_logs))
         .route("/v1/agent/join/", put(join_cluster).audit(join))

@@ -28,7 +28,7 @@ pub const LOCKS_LISTED_MAX: usize = 8;
 
 /// Maximum number of entries in a change history. An agent has one history for checks, one for
 /// members and, on a server, one for the catalog.
-pub const HISTORY_ENTRIES_MAX: usize = 1_000;
+pub const RECENT_CHANGES_MAX: usize = 1_000;
 
 /// Maximum number of events in a response about the history of services.
 pub const TIMELINE_EVENTS_MAX: usize = 1_000;

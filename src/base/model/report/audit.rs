@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::limits::AUDIT_TARGET_BYTES_MAX;
 use crate::model::name::{NodeName, ServiceName};
-use crate::model::report::history::ChangeSource;
+use crate::model::report::recent_changes::ChangeSource;
 use crate::model::time::Now;
 use crate::model::uuid_text::UuidText;
 

@@ -7,7 +7,7 @@ use lictor_base::model::report::overview::Overview;
 use lictor_base::model::report::severity::{DUPLICATE_CLUSTER_NOTICE, Problem, ProblemKind};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::api::agent::{AgentHistory, AgentSelf};
+use crate::api::agent::{AgentChanges, AgentSelf};
 use crate::api::catalog::LocalInstance;
 use crate::api::operator::OperatorHealth;
 use crate::arguments::suggest_similar_name;
@@ -107,9 +107,10 @@ fn find_services_of_instance(client: &AgentClient, id: &str) -> Vec<String> {
 /// Describes the checks that flapped within the last hour, if the agent provides its history in time.
 pub(super) fn fetch_flapping_checks(client: &AgentClient) -> Vec<Problem> {
     let request = get("/v1/agent/history").with_param("since", Some("1h".to_owned()));
-    let history: Option<AgentHistory> = client.try_fetch_json_within(&request, HISTORY_TIMEOUT);
+    let recent: Option<AgentChanges> =
+        client.try_fetch_json_within(&request, RECENT_CHANGES_TIMEOUT);
     let kind = ProblemKind::Flapping;
-    let lines = history.into_iter().flat_map(|it| it.summary).filter(|it| it.flaps);
+    let lines = recent.into_iter().flat_map(|it| it.summary).filter(|it| it.flaps);
     lines.map(|it| Problem { kind, output: it.text, ..Problem::default() }).collect()
 }
 
@@ -134,4 +135,4 @@ const HEALTH_PATH: &str = "/v1/operator/autopilot/health";
 
 /// Time limit for the history. The agent collects it from all servers, and waits two seconds for
 /// one that does not respond.
-const HISTORY_TIMEOUT: Duration = Duration::from_millis(500);
+const RECENT_CHANGES_TIMEOUT: Duration = Duration::from_millis(500);

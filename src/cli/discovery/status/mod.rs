@@ -40,7 +40,7 @@ mod problems;
 
 mod service;
 
-mod history;
+mod recent_changes;
 
 mod timeline;
 
@@ -86,7 +86,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let client = open_client(flags, output)?;
         return match flags.operands.first() {
             Some(name) => timeline::print_service_history(&client, name, span, flags, output),
-            None => history::run(&client, span, flags, output),
+            None => recent_changes::run(&client, span, flags, output),
         };
     }
     match print_status(flags, output) {

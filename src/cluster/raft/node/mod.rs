@@ -61,7 +61,7 @@ use arc_swap::ArcSwap;
 use lictor_base::model::limits::PROPOSED_BYTES_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
-use lictor_base::model::report::history::Author;
+use lictor_base::model::report::recent_changes::Author;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_base::util::lock::lock;

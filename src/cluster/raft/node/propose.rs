@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lictor_base::model::principal::{Principal, RemotePrincipal};
-use lictor_base::model::report::history::{Attribution, Author};
+use lictor_base::model::report::recent_changes::{Attribution, Author};
 use lictor_state::audit::Auditor;
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{ProposeError, RpcMethod};

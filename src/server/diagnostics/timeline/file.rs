@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use fs_err::{File, OpenOptions};
 use lictor_base::durable::{AtomicFile, Durability};
-use lictor_base::model::report::history::HistoryEntry;
+use lictor_base::model::report::recent_changes::RecentChange;
 use lictor_base::model::report::timeline::ServiceEvent;
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};
@@ -20,8 +20,8 @@ pub(super) enum HistoryRecord {
     Event(Arc<ServiceEvent>),
     /// The start and the end of a period of recording. A later record may extend it.
     Coverage(Now, Now),
-    Catalog(HistoryEntry),
-    Member(HistoryEntry),
+    Catalog(RecentChange),
+    Member(RecentChange),
 }
 
 impl HistoryRecord {

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::AgentProblem;
-use lictor_base::model::report::history::ChangeHistory;
+use lictor_base::model::report::recent_changes::ChangeRecorder;
 use lictor_base::model::report::timeline::{ServiceEvent, TimelineExtract, TimelineQuery};
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::{block_in_place, spawn_blocking};
@@ -46,10 +46,10 @@ pub(crate) struct TimelineRecorder {
     /// Withdraws a dismissed alarm at once, so that a server that has missed the dismissal does not
     /// receive it.
     dismissed: Notify,
-    catalog_history: ChangeHistory,
+    catalog_changes: ChangeRecorder,
     logger: CatalogChangeLogger,
     /// Member and leader changes, which client agents also record.
-    pub(super) member_history: ChangeHistory,
+    pub(super) member_changes: ChangeRecorder,
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
 }
@@ -71,9 +71,9 @@ impl TimelineRecorder {
             retention: config.settings.history_retention,
             state: OnceCell::new(),
             dismissed: Notify::new(),
-            catalog_history: ChangeHistory::default(),
+            catalog_changes: ChangeRecorder::default(),
             logger: CatalogChangeLogger::new(node.clone()),
-            member_history: ChangeHistory::default(),
+            member_changes: ChangeRecorder::default(),
             reader,
             proposer,
         }
@@ -118,9 +118,9 @@ impl TimelineRecorder {
             .await
     }
 
-    pub(super) fn recent_changes(&self) -> &ChangeHistory {
+    pub(super) fn recent_changes(&self) -> &ChangeRecorder {
         block_in_place(|| drop(self.state.get().map(|state| self.catch_up(state))));
-        &self.catalog_history
+        &self.catalog_changes
     }
 
     /// Records a dismissal if its service has vanished, and returns whether it has.
@@ -157,7 +157,7 @@ impl TimelineRecorder {
                 self.logger.log_change(&node.node.name, change, &version);
                 // Otherwise, the change has another revision at the other servers.
                 if version.is_successor {
-                    self.catalog_history.extend(version.describe_row(node, change));
+                    self.catalog_changes.extend(version.describe_row(node, change));
                 }
             });
             if !version.is_replayed {
@@ -176,8 +176,8 @@ impl TimelineRecorder {
         let loaded = spawn_blocking(move || RecorderState::load(path.as_deref(), bytes_max)).await;
         let (state, [catalog, members]) =
             loaded.unwrap_or_else(|_| RecorderState::load(None, bytes_max));
-        self.catalog_history.extend(catalog);
-        self.member_history.prepend_saved(members);
+        self.catalog_changes.extend(catalog);
+        self.member_changes.prepend_saved(members);
         Mutex::new(state)
     }
 
@@ -229,8 +229,8 @@ impl TimelineRecorder {
     fn plan_write(&self, state: &mut RecorderState, is_final: bool) -> FileWrite {
         let cutoff = clock::now().before(self.retention);
         let changes = |includes_saved| {
-            let histories = [&self.catalog_history, &self.member_history];
-            let entries = histories.map(|it| it.take_unsaved(includes_saved).into_iter());
+            let recorders = [&self.catalog_changes, &self.member_changes];
+            let entries = recorders.map(|it| it.take_unsaved(includes_saved).into_iter());
             let [catalog, members] = entries.map(|all| all.filter(move |it| cutoff <= it.time));
             catalog.map(HistoryRecord::Catalog).chain(members.map(HistoryRecord::Member))
         };

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::report::history::HistoryEntry;
+use lictor_base::model::report::recent_changes::RecentChange;
 use lictor_base::model::report::timeline::{
     EventKind, EventPosition, ProblemKey, ServiceEvent, TimelineStore,
 };
@@ -38,7 +38,7 @@ pub(super) struct RecorderState {
 
 impl RecorderState {
     /// Also returns the saved changes of the catalog and of the members.
-    pub(super) fn load(path: Option<&Path>, bytes_max: usize) -> (Self, [Vec<HistoryEntry>; 2]) {
+    pub(super) fn load(path: Option<&Path>, bytes_max: usize) -> (Self, [Vec<RecentChange>; 2]) {
         let mut state =
             Self { store: TimelineStore::new(bytes_max), needs_rewrite: true, ..Self::default() };
         let mut catalog = Vec::new();

@@ -6,7 +6,7 @@ use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
 use lictor_base::model::health::Eligibility;
 use lictor_base::model::name::Tag;
-use lictor_base::model::report::history::{Attribution, ChangeSource};
+use lictor_base::model::report::recent_changes::{Attribution, ChangeSource};
 use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, STARTING_OUTPUT};
 use lictor_base::model::report::timeline::{EventKind, ServiceEvent};
 

@@ -15,7 +15,7 @@ use imbl::OrdMap;
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::{Priority, Revision};
-use lictor_base::model::report::history::Attribution;
+use lictor_base::model::report::recent_changes::Attribution;
 use lictor_base::model::report::timeline::{
     EventKind, EventPosition, InstanceCounts, ServiceEvent,
 };

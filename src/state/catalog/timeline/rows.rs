@@ -8,7 +8,7 @@ use lictor_base::model::check::{
 };
 use lictor_base::model::definition::Probe;
 use lictor_base::model::node::Node;
-use lictor_base::model::report::history::{HistoryEntry, HistoryKind};
+use lictor_base::model::report::recent_changes::{ChangeSubject, RecentChange};
 use lictor_base::model::service::Service;
 
 use crate::catalog::diff::diff_rows;
@@ -103,7 +103,7 @@ impl CatalogVersion {
 
     /// Returns the entry among the recent changes, if the change has one.
     #[must_use]
-    pub fn describe_row(&self, node: &NodeEntry, change: RowChange<'_>) -> Option<HistoryEntry> {
+    pub fn describe_row(&self, node: &NodeEntry, change: RowChange<'_>) -> Option<RecentChange> {
         let (state, output) = match change {
             RowChange::Node(None, _) | RowChange::Service(None, _) => ("registered", ""),
             RowChange::Node(_, None) | RowChange::Service(_, None) => ("deregistered", ""),
@@ -119,7 +119,7 @@ impl CatalogVersion {
                 (state, maintenance_reason(&check.notes).unwrap_or_default())
             }
         };
-        let mut entry = HistoryEntry::for_node(&node.node.name, state);
+        let mut entry = RecentChange::for_node(&node.node.name, state);
         (entry.revision, entry.time) = (self.at.revision, self.at.time);
         (entry.output, entry.by) = (redacted_first_line(output), self.by.clone());
         let instance = match change {
@@ -130,12 +130,12 @@ impl CatalogVersion {
             _ => None,
         };
         if let Some((id, name)) = instance {
-            (entry.kind, entry.id) = (HistoryKind::Service, id.to_string());
+            (entry.kind, entry.id) = (ChangeSubject::Service, id.to_string());
             entry.service = Some(name.clone());
         }
         if let RowChange::Check(_, Some(check)) = change {
             let (id, find) = (instance.map(|it| it.0), |id: String| node.checks.get(id.as_str()));
-            (entry.kind, entry.id) = (HistoryKind::Check, check.id.to_string());
+            (entry.kind, entry.id) = (ChangeSubject::Check, check.id.to_string());
             entry.is_in_maintenance = maintenance_check_ids(id).any(|id| find(id).is_some());
             let container =
                 id.and_then(|id| find(format!("{CONTAINER_CHECK_PREFIX}{}", id.folded())));

@@ -1,7 +1,7 @@
 //! Tests the events that commands cause.
 
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::report::history::ChangeSource;
+use lictor_base::model::report::recent_changes::ChangeSource;
 use lictor_base::model::time::Now;
 use serde_json::{Value, json};
 

@@ -20,7 +20,7 @@ use crate::model::config::dns::SelectionPolicy;
 use crate::model::health::{Eligibility, is_failing_open};
 use crate::model::name::{NodeName, ServiceName};
 use crate::model::number::Revision;
-use crate::model::report::history::Attribution;
+use crate::model::report::recent_changes::Attribution;
 use crate::model::time::Now;
 use crate::util::is_default;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::model::report::history::is_flapping;
+use crate::model::report::recent_changes::is_flapping;
 use crate::model::report::timeline::report::AvailabilityState;
 use crate::model::report::timeline::store::OUTAGE_MIN;
 use crate::model::report::timeline::{EventKind, InstanceCounts, ServiceEvent};

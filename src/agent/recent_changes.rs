@@ -1,4 +1,4 @@
-//! Builds entries of the status change history for this agent's own checks.
+//! Describes the status changes of this agent's own checks, for the list of recent changes.
 //!
 //! The agent records them itself, because the catalog misses status changes while no server is
 //! reachable.
@@ -8,7 +8,7 @@ use lictor_base::model::check::{
 };
 use lictor_base::model::definition::Probe;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::report::history::{HistoryEntry, HistoryKind};
+use lictor_base::model::report::recent_changes::{ChangeSubject, RecentChange};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::diff::diff_maps;
 
@@ -19,21 +19,21 @@ pub(crate) fn build_status_change_entries<'a>(
     before: &'a LocalView,
     after: &'a LocalView,
     time: Now,
-) -> impl Iterator<Item = HistoryEntry> {
+) -> impl Iterator<Item = RecentChange> {
     diff_maps(&before.checks, &after.checks).filter_map(move |(id, old, new)| {
         let (_, new) = old.zip(new).filter(|(old, new)| old.status != new.status)?;
         let service = new.definition.service_id.as_ref().and_then(|id| after.services.get(id));
         let exists =
             |id: &str| after.checks.contains_key(id) || after.cluster_maintenance.contains_key(id);
         let owner = new.definition.service_id.as_ref();
-        let entry = HistoryEntry {
+        let entry = RecentChange {
             time,
-            kind: HistoryKind::Check,
+            kind: ChangeSubject::Check,
             service: service.map(|service| service.definition.name.clone()),
             id: id.to_string(),
             output: redacted_first_line(&new.output),
             is_in_maintenance: maintenance_check_ids(owner).any(|id| exists(&id)),
-            ..HistoryEntry::for_node(node, new.status.as_str())
+            ..RecentChange::for_node(node, new.status.as_str())
         };
         let container = owner.map(|id| format!("{CONTAINER_CHECK_PREFIX}{}", id.folded()));
         let container = container.and_then(|id| after.checks.get(id.as_str()));

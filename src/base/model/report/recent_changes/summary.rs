@@ -1,4 +1,4 @@
-//! Summarizes the change history as one line per check, node and service.
+//! Summarizes the recent changes as one line per check, node and service.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,18 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::health::HealthStatus;
 use crate::model::name::ServiceName;
-use crate::model::report::history::{HistoryEntry, HistoryKind, is_flapping};
+use crate::model::report::recent_changes::{ChangeSubject, RecentChange, is_flapping};
 use crate::model::service::CONSUL_SERVICE;
 use crate::model::time::Now;
 
 /// A summary of all changes to one check, node or service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct HistoryLine {
+pub struct ChangeLine {
     /// Time of the first change, in RFC 3339 format like `last`.
     pub first: String,
     pub last: String,
-    pub kind: HistoryKind,
+    pub kind: ChangeSubject,
     pub flaps: bool,
     /// Human-readable description.
     pub text: String,
@@ -26,18 +26,18 @@ pub struct HistoryLine {
 /// Summarizes `entries`, which must be in chronological order. The lines are sorted by their first
 /// change.
 #[must_use]
-pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
-    let mut groups: BTreeMap<_, Vec<&HistoryEntry>> = BTreeMap::new();
+pub fn summarize_changes(entries: &[RecentChange]) -> Vec<ChangeLine> {
+    let mut groups: BTreeMap<_, Vec<&RecentChange>> = BTreeMap::new();
     let mut registered = BTreeSet::new();
     for entry in entries {
         let service = entry.service.as_ref().map_or("", ServiceName::folded);
         let key = match entry.kind {
-            HistoryKind::Leader => (entry.kind, "", ""),
+            ChangeSubject::Leader => (entry.kind, "", ""),
             // Skip the `consul` service: it changes only when a server joins or leaves, which the
             // summary line for that server's node already reports.
-            HistoryKind::Service if service == CONSUL_SERVICE => continue,
-            HistoryKind::Service => (entry.kind, "", service),
-            HistoryKind::Check | HistoryKind::Node => {
+            ChangeSubject::Service if service == CONSUL_SERVICE => continue,
+            ChangeSubject::Service => (entry.kind, "", service),
+            ChangeSubject::Check | ChangeSubject::Node => {
                 (entry.kind, entry.node.folded(), entry.id.as_str())
             }
         };
@@ -56,7 +56,7 @@ pub fn summarize_history(entries: &[HistoryEntry]) -> Vec<HistoryLine> {
     groups.iter().filter_map(|group| summarize_entry_group(group)).collect()
 }
 
-fn summarize_entry_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
+fn summarize_entry_group(group: &[&RecentChange]) -> Option<ChangeLine> {
     let first = group.first()?;
     let last = group.last()?;
     let failures: Vec<Now> = group
@@ -69,14 +69,14 @@ fn summarize_entry_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
     let flaps = is_flapping(&failures);
     let states = format_value_sequence(group.iter().map(|entry| entry.state.as_str()));
     let text = match kind {
-        HistoryKind::Leader => {
+        ChangeSubject::Leader => {
             format!(
                 "leader: {}",
                 format_value_sequence(group.iter().map(|entry| entry.node.as_str()))
             )
         }
-        HistoryKind::Node => format!("node {node}: {states}"),
-        HistoryKind::Service => {
+        ChangeSubject::Node => format!("node {node}: {states}"),
+        ChangeSubject::Service => {
             let name = first.service.as_ref()?;
             let nodes: BTreeSet<_> = group.iter().map(|it| &it.node).collect();
             match nodes.len() {
@@ -84,7 +84,7 @@ fn summarize_entry_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
                 count => format!("service `{name}` on {count} nodes: {states}"),
             }
         }
-        HistoryKind::Check => {
+        ChangeSubject::Check => {
             let last_failure = group
                 .iter()
                 .rfind(|it| it.state != HealthStatus::Passing.as_str() && !it.output.is_empty());
@@ -100,7 +100,7 @@ fn summarize_entry_group(group: &[&HistoryEntry]) -> Option<HistoryLine> {
             }
         }
     };
-    Some(HistoryLine {
+    Some(ChangeLine {
         first: first.time.to_string(),
         last: last.time.to_string(),
         kind,

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use lictor_base::model::report::history::{HistoryKind, HistoryLine};
+use lictor_base::model::report::recent_changes::{ChangeLine, ChangeSubject};
 
-use crate::api::agent::AgentHistory;
+use crate::api::agent::AgentChanges;
 use crate::client::AgentClient;
 use crate::discovery::status::{Flags, timeline};
 use crate::error::CliError;
@@ -22,18 +22,18 @@ pub(super) fn run(
     if flags.format == OutputFormat::Json {
         return output.print_json(&client.fetch_json(&request)?);
     }
-    let history: AgentHistory = client.fetch_json(&request)?;
+    let recent: AgentChanges = client.fetch_json(&request)?;
     client.warn_if_acl_filtered(output);
-    timeline::note_unanswered_servers(&history.unanswered, output);
+    timeline::note_unanswered_servers(&recent.unanswered, output);
     timeline::print_outages(client, span, flags, output)?;
-    output.render_and_print_escaped(&history, |history| render_history(history, flags.all))
+    output.render_and_print_escaped(&recent, |recent| render_changes(recent, flags.all))
 }
 
 /// Lists failures, other changes, then agent starts, each in chronological order. Without `all`,
 /// routine registrations are only counted.
-fn render_history(history: &AgentHistory, all: bool) -> String {
+fn render_changes(recent: &AgentChanges, all: bool) -> String {
     let (routine, mut lines): (Vec<_>, Vec<_>) =
-        history.summary.iter().enumerate().partition(|(_, line)| !all && is_routine(line));
+        recent.summary.iter().enumerate().partition(|(_, line)| !all && is_routine(line));
     lines.sort_by_key(|(_, line)| (!line.flaps, !is_failure(line), is_node_start(line), line.kind));
     let more = if all { 0 } else { lines.len().saturating_sub(LINES_MAX) };
     lines.truncate(lines.len() - more);
@@ -41,7 +41,7 @@ fn render_history(history: &AgentHistory, all: bool) -> String {
         (!is_failure(line), is_routine(line), is_node_start(line), *number)
     });
     let format_minute = |time: &str| timeline::shorten_time(time, 5..16);
-    let row = |line: &HistoryLine| {
+    let row = |line: &ChangeLine| {
         let first = format_minute(&line.first);
         let last = format_minute(&line.last);
         let end = if first.get(..5) == last.get(..5) { last.get(6..) } else { Some(&*last) };
@@ -54,7 +54,7 @@ fn render_history(history: &AgentHistory, all: bool) -> String {
             1 => first.text.clone(),
             count => format!("{count} registrations, which `-all` shows"),
         };
-        rows.push(row(&HistoryLine { last: last.last.clone(), text, ..HistoryLine::clone(first) }));
+        rows.push(row(&ChangeLine { last: last.last.clone(), text, ..ChangeLine::clone(first) }));
     }
     let mut text = vec![if rows.is_empty() {
         "Nothing happened.".to_owned()
@@ -62,7 +62,7 @@ fn render_history(history: &AgentHistory, all: bool) -> String {
         table::render_rows(&rows)
     }];
     text.extend((0 < more).then(|| format!("And {more} more, which `-all` shows.")));
-    text.extend(match &history.known_since {
+    text.extend(match &recent.known_since {
         Some(since) => {
             Some(format!("Times are UTC. Changes before {} may be missing.", format_minute(since)))
         }
@@ -72,24 +72,26 @@ fn render_history(history: &AgentHistory, all: bool) -> String {
 }
 
 /// Returns whether the line reports nothing but the registration of a node or service.
-fn is_routine(line: &HistoryLine) -> bool {
-    matches!(line.kind, HistoryKind::Node | HistoryKind::Service)
+fn is_routine(line: &ChangeLine) -> bool {
+    matches!(line.kind, ChangeSubject::Node | ChangeSubject::Service)
         && line.text.ends_with(": registered")
 }
 
-fn is_node_start(line: &HistoryLine) -> bool {
-    line.kind == HistoryKind::Node
+fn is_node_start(line: &ChangeLine) -> bool {
+    line.kind == ChangeSubject::Node
         && [": started", ": started, registered"].iter().any(|end| line.text.ends_with(end))
 }
 
-fn is_failure(line: &HistoryLine) -> bool {
+fn is_failure(line: &ChangeLine) -> bool {
     match line.kind {
-        HistoryKind::Leader | HistoryKind::Check => true,
-        HistoryKind::Node => line.text.rsplit(": ").next().is_some_and(|it| it.contains("failed")),
-        HistoryKind::Service => false,
+        ChangeSubject::Leader | ChangeSubject::Check => true,
+        ChangeSubject::Node => {
+            line.text.rsplit(": ").next().is_some_and(|it| it.contains("failed"))
+        }
+        ChangeSubject::Service => false,
     }
 }
 
-/// Maximum number of history lines printed without `-all`. If there are more, those about flapping
+/// Maximum number of lines printed without `-all`. If there are more, those about flapping
 /// checks are kept first.
 const LINES_MAX: usize = 20;

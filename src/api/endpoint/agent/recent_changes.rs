@@ -5,7 +5,7 @@
 
 use axum::response::Response;
 use lictor_base::model::check::SERF_HEALTH;
-use lictor_base::model::report::history::{HistoryEntry, summarize_history};
+use lictor_base::model::report::recent_changes::{RecentChange, summarize_changes};
 use serde_json::{Value, json};
 
 use crate::endpoint::timeline::{list_visible, redact_source};
@@ -15,14 +15,14 @@ use crate::{Api, response};
 
 /// Returns the changes to checks, services, nodes and gossip members within the `?since` period (24
 /// hours by default), and a summary of them.
-pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+pub(super) async fn get_recent_changes(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
     let since = call.params.parse_since()?;
     let backend = &api.services.backend;
-    let (history, unreachable) = backend.collect_change_history().await;
+    let (recent, unreachable) = backend.collect_recent_changes().await;
     let now = backend.now();
     let period = since.to_period(now);
-    let mut entries = Vec::from(history.entries);
+    let mut entries = Vec::from(recent.entries);
     entries.retain(|entry| {
         // Omit changes of the `serfHealth` check, because the history already has the same events
         // as gossip member status changes.
@@ -35,15 +35,15 @@ pub(super) async fn get_history(api: Api, call: ApiCall) -> Result<Response, Api
         redact_source(&call, entry.by.as_mut());
     }
     let report = json!({
-        "KnownSince": (now.since(history.since) < period).then(|| history.since.to_string()),
+        "KnownSince": (now.since(recent.since) < period).then(|| recent.since.to_string()),
         "Unanswered": list_visible(&call, &unreachable),
-        "Summary": summarize_history(&entries),
-        "Changes": entries.iter().map(history_entry_json).collect::<Vec<_>>(),
+        "Summary": summarize_changes(&entries),
+        "Changes": entries.iter().map(change_to_json).collect::<Vec<_>>(),
     });
     response::json_response_without_index(&call, &report)
 }
 
-fn history_entry_json(entry: &HistoryEntry) -> Value {
+fn change_to_json(entry: &RecentChange) -> Value {
     json!({
         "Time": entry.time.to_string(),
         "Kind": entry.kind,

@@ -1,4 +1,4 @@
-//! Keeps a history of recent changes to checks, services, nodes and members.
+//! Records the recent changes to checks, services, nodes and members.
 
 mod source;
 mod summary;
@@ -10,27 +10,27 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 pub use self::source::{Attribution, Author, ChangeSource};
-pub use self::summary::{HistoryLine, summarize_history};
+pub use self::summary::{ChangeLine, summarize_changes};
 use crate::model::health::HealthStatus;
-use crate::model::limits::HISTORY_ENTRIES_MAX;
+use crate::model::limits::RECENT_CHANGES_MAX;
 use crate::model::marker::CONTAINER_STATE_INFIX;
 use crate::model::name::{NodeName, ServiceName};
 use crate::model::number::Revision;
 use crate::model::time::Now;
 use crate::util::lock::lock;
 
-/// At most [`HISTORY_ENTRIES_MAX`] recent changes. Clones share the same log.
+/// At most [`RECENT_CHANGES_MAX`] recent changes. Clones share the same log.
 #[derive(Clone, Debug, Default)]
-pub struct ChangeHistory(Arc<Mutex<HistoryLog>>);
+pub struct ChangeRecorder(Arc<Mutex<RecentChanges>>);
 
 /// A list of changes, oldest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct HistoryLog {
-    /// The time from which the history is complete. Earlier changes may have been evicted, or have
+pub struct RecentChanges {
+    /// The time from which the list is complete. Earlier changes may have been evicted, or have
     /// happened while the agent was stopped.
     pub since: Now,
-    pub entries: VecDeque<HistoryEntry>,
-    /// The number of entries that were appended since the last [`ChangeHistory::take_unsaved`].
+    pub entries: VecDeque<RecentChange>,
+    /// The number of entries that were appended since the last [`ChangeRecorder::take_unsaved`].
     #[serde(skip)]
     pub unsaved: usize,
 }
@@ -38,11 +38,11 @@ pub struct HistoryLog {
 /// One recorded change to a check, service, node or the leadership. All servers record an identical
 /// entry for the same catalog change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct HistoryEntry {
+pub struct RecentChange {
     /// The catalog revision of the change; 0 if this is not a catalog change.
     pub revision: Revision,
     pub time: Now,
-    pub kind: HistoryKind,
+    pub kind: ChangeSubject,
     pub node: NodeName,
     pub service: Option<ServiceName>,
     /// ID of the check or instance; empty for other kinds of entry.
@@ -58,11 +58,11 @@ pub struct HistoryEntry {
     pub by: Option<Attribution>,
 }
 
-/// The kind of item that a history entry is about. The variants are ordered from most to least
+/// The kind of item that a change is about. The variants are ordered from most to least
 /// urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum HistoryKind {
+pub enum ChangeSubject {
     Leader,
     Check,
     /// A catalog node or its agent.
@@ -70,12 +70,12 @@ pub enum HistoryKind {
     Service,
 }
 
-impl ChangeHistory {
+impl ChangeRecorder {
     /// Appends changes, evicting others if the log is full.
-    pub fn extend(&self, entries: impl IntoIterator<Item = HistoryEntry>) {
+    pub fn extend(&self, entries: impl IntoIterator<Item = RecentChange>) {
         for entry in entries {
             let mut log = lock(&self.0);
-            if log.entries.len() == HISTORY_ENTRIES_MAX {
+            if log.entries.len() == RECENT_CHANGES_MAX {
                 log.evict(entry.time);
             }
             log.entries.push_back(entry);
@@ -85,16 +85,16 @@ impl ChangeHistory {
 
     /// Returns the entries that no earlier call has returned or, with `includes_saved`, all.
     #[must_use]
-    pub fn take_unsaved(&self, includes_saved: bool) -> Vec<HistoryEntry> {
+    pub fn take_unsaved(&self, includes_saved: bool) -> Vec<RecentChange> {
         let mut log = lock(&self.0);
         let saved = log.entries.len().saturating_sub(std::mem::take(&mut log.unsaved));
         log.entries.iter().skip(if includes_saved { 0 } else { saved }).cloned().collect()
     }
 
     /// Inserts the newest of an earlier process's entries, as far as there is room.
-    pub fn prepend_saved(&self, saved: Vec<HistoryEntry>) {
+    pub fn prepend_saved(&self, saved: Vec<RecentChange>) {
         let mut log = lock(&self.0);
-        for entry in saved.into_iter().rev().take(HISTORY_ENTRIES_MAX - log.entries.len()) {
+        for entry in saved.into_iter().rev().take(RECENT_CHANGES_MAX - log.entries.len()) {
             log.entries.push_front(entry);
         }
     }
@@ -102,19 +102,19 @@ impl ChangeHistory {
     /// Returns a copy of the recorded changes. A stopped agent misses changes, so the copy's
     /// `since` is at least `started_at`, the agent's start time.
     #[must_use]
-    pub fn snapshot(&self, started_at: Now) -> HistoryLog {
+    pub fn snapshot(&self, started_at: Now) -> RecentChanges {
         let log = lock(&self.0).clone();
-        HistoryLog { since: log.since.max(started_at), ..log }
+        RecentChanges { since: log.since.max(started_at), ..log }
     }
 }
 
-impl HistoryLog {
+impl RecentChanges {
     /// Removes a quarter of the entries, so that no subject displaces another: first those that are
     /// older than a day, then the older ones of the subjects that have the most, then ordinary restarts.
     /// All subjects without a failure or a maintenance count as one, and so do all that are deregistered.
     fn evict(&mut self, now: Now) {
         let mut subjects = BTreeMap::<_, SubjectRecord>::new();
-        for entry @ HistoryEntry { node, service, state, .. } in &self.entries {
+        for entry @ RecentChange { node, service, state, .. } in &self.entries {
             if !entry.is_definition_change() && state != HealthStatus::Passing.as_str() {
                 let record = subjects.entry((node, service)).or_default();
                 record.failures += usize::from(!record.is_failing);
@@ -137,7 +137,7 @@ impl HistoryLog {
             ranked.push((is_old, *count / PROTECTED_ENTRIES, is_restart, has_failed_once, age));
             *count += 1;
         }
-        let cutoff = *ranked.clone().select_nth_unstable(HISTORY_ENTRIES_MAX / 4 * 3).1;
+        let cutoff = *ranked.clone().select_nth_unstable(RECENT_CHANGES_MAX / 4 * 3).1;
         self.unsaved = ranked.iter().take(self.unsaved).filter(|it| **it < cutoff).count();
         for (entry, rank) in std::mem::take(&mut self.entries).into_iter().zip(ranked.iter().rev())
         {
@@ -150,7 +150,7 @@ impl HistoryLog {
     }
 }
 
-/// What a history says about one service on a node, or about the node itself.
+/// What the recent changes show about one service on a node, or about the node itself.
 #[derive(Default)]
 struct SubjectRecord {
     failures: usize,
@@ -158,14 +158,14 @@ struct SubjectRecord {
     is_deregistered: bool,
 }
 
-impl HistoryEntry {
+impl RecentChange {
     /// Creates an entry for a node. The caller fills in the time and revision.
     #[must_use]
     pub fn for_node(node: &NodeName, state: &str) -> Self {
         Self {
             revision: Revision(0),
             time: Now(0),
-            kind: HistoryKind::Node,
+            kind: ChangeSubject::Node,
             node: node.clone(),
             service: None,
             id: String::new(),

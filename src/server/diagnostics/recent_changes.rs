@@ -1,4 +1,4 @@
-//! Records member and leader changes, and merges the histories of this agent and the servers.
+//! Records member and leader changes, and merges the recent changes of this agent and the servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -6,8 +6,8 @@ use std::sync::Arc;
 use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::principal::{Principal, RemotePrincipal};
-use lictor_base::model::report::history::{
-    Attribution, ChangeHistory, ChangeSource, HistoryEntry, HistoryKind, HistoryLog,
+use lictor_base::model::report::recent_changes::{
+    Attribution, ChangeRecorder, ChangeSource, ChangeSubject, RecentChange, RecentChanges,
 };
 use lictor_base::model::report::timeline::{
     EventKind, EventPosition, ServiceEvent, TimelineExtract, TimelineQuery,
@@ -22,10 +22,10 @@ use crate::cluster::pool::PoolHandle;
 use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest, authorize};
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct AgentHistory {
-    /// The history of catalog changes. `None` on a client agent.
-    catalog: Option<HistoryLog>,
-    members: HistoryLog,
+pub(super) struct AgentChanges {
+    /// The changes of the catalog. `None` on a client agent.
+    catalog: Option<RecentChanges>,
+    members: RecentChanges,
 }
 
 impl ClusterDiagnostics {
@@ -36,10 +36,10 @@ impl ClusterDiagnostics {
         mut members: PoolHandle,
     ) {
         let record = |kind, node: &NodeName, state: &str, time| {
-            let entry = HistoryEntry { time, kind, ..HistoryEntry::for_node(node, state) };
-            self.timeline.member_history.extend([entry]);
+            let entry = RecentChange { time, kind, ..RecentChange::for_node(node, state) };
+            self.timeline.member_changes.extend([entry]);
         };
-        record(HistoryKind::Node, &local_node, STARTED, self.started);
+        record(ChangeSubject::Node, &local_node, STARTED, self.started);
         let mut leadership = self.proposer.watch_leadership();
         let mut list = members.members();
         let mut leader = None;
@@ -56,7 +56,7 @@ impl ClusterDiagnostics {
                         && before.get(&it.name).is_some_and(|old| *old != it.status)
                 });
                 for it in changed {
-                    record(HistoryKind::Node, &it.name, it.status.as_str(), clock::now());
+                    record(ChangeSubject::Node, &it.name, it.status.as_str(), clock::now());
                 }
             }
             let cluster = self.proposer.cluster_status();
@@ -65,7 +65,7 @@ impl ClusterDiagnostics {
             if let Some(peer) = leading
                 && leader.replace(peer.id).is_some_and(|old| old != peer.id)
             {
-                record(HistoryKind::Leader, &peer.node, "elected", clock::now());
+                record(ChangeSubject::Leader, &peer.node, "elected", clock::now());
             }
             tokio::select! {
                 biased;
@@ -75,27 +75,31 @@ impl ClusterDiagnostics {
         }
     }
 
-    pub(super) fn local_history(&self) -> AgentHistory {
+    pub(super) fn local_changes(&self) -> AgentChanges {
         let catalog = self.is_server.then(|| self.timeline.recent_changes().snapshot(self.started));
-        AgentHistory { catalog, members: self.timeline.member_history.snapshot(self.started) }
+        AgentChanges { catalog, members: self.timeline.member_changes.snapshot(self.started) }
     }
 
-    /// Returns the history that this agent has without asking a server, including `checks`.
-    pub(crate) fn own_history(&self, local_node: &NodeName, checks: &ChangeHistory) -> HistoryLog {
-        merge_histories(local_node, checks.snapshot(self.started), vec![self.local_history()])
-    }
-
-    /// Merges the servers' change histories with this agent's own, including `checks`, the history
-    /// of its local health checks. Also returns the servers that failed to respond.
-    pub(crate) async fn collect_cluster_history(
+    /// Returns the changes that this agent has without asking a server, including `checks`.
+    pub(crate) fn own_recent_changes(
         &self,
         local_node: &NodeName,
-        checks: &ChangeHistory,
-    ) -> (HistoryLog, Vec<NodeName>) {
+        checks: &ChangeRecorder,
+    ) -> RecentChanges {
+        merge_changes(local_node, checks.snapshot(self.started), vec![self.local_changes()])
+    }
+
+    /// Merges the servers' recent changes with this agent's own, including `checks`, the history
+    /// of its local health checks. Also returns the servers that failed to respond.
+    pub(crate) async fn collect_recent_changes(
+        &self,
+        local_node: &NodeName,
+        checks: &ChangeRecorder,
+    ) -> (RecentChanges, Vec<NodeName>) {
         let (mut all, unreachable) =
-            self.query_all_servers(local_node, &DiagnosticsRequest::History).await;
-        all.push(self.local_history());
-        (merge_histories(local_node, checks.snapshot(self.started), all), unreachable)
+            self.query_all_servers(local_node, &DiagnosticsRequest::RecentChanges).await;
+        all.push(self.local_changes());
+        (merge_changes(local_node, checks.snapshot(self.started), all), unreachable)
     }
 
     /// Returns each server's history of services, and the servers that failed to respond.
@@ -154,41 +158,41 @@ impl ClusterDiagnostics {
     }
 }
 
-fn merge_histories(
+fn merge_changes(
     local_node: &NodeName,
-    checks: HistoryLog,
-    mut all: Vec<AgentHistory>,
-) -> HistoryLog {
+    checks: RecentChanges,
+    mut all: Vec<AgentChanges>,
+) -> RecentChanges {
     // Each agent detects a member's failure at a different time, so merging their member events
-    // would produce duplicates. Sort the server with the longest history first, and use its member
+    // would produce duplicates. Sort the server with the longest list first, and use its member
     // events.
     all.sort_by_key(|it| (it.catalog.is_none(), it.members.since));
     let catalog_since = all.iter().filter_map(|it| Some(it.catalog.as_ref()?.since)).min();
     let since = catalog_since.max(all.first().map(|it| it.members.since)).unwrap_or_default();
     let longest_since = all.first().map(|it| it.members.since).unwrap_or_default();
     let local_ids: BTreeSet<&str> = checks.entries.iter().map(|entry| entry.id.as_str()).collect();
-    let is_in_local_history = |entry: &HistoryEntry| {
-        entry.kind == HistoryKind::Check
+    let is_known_locally = |entry: &RecentChange| {
+        entry.kind == ChangeSubject::Check
             && entry.node == *local_node
             && checks.since < entry.time
             && local_ids.contains(entry.id.as_str())
     };
     let mut catalog_entries = BTreeMap::new();
-    let mut entries = Vec::<HistoryEntry>::new();
-    for (number, AgentHistory { catalog, members }) in all.into_iter().enumerate() {
+    let mut entries = Vec::<RecentChange>::new();
+    for (number, AgentChanges { catalog, members }) in all.into_iter().enumerate() {
         for it in catalog.into_iter().flat_map(|it| it.entries) {
             // An older server records the same change with fewer fields. One command can register an
             // instance, and then hold it.
             let subject = (it.kind, it.node.clone(), it.id.clone());
             let key = (it.time, it.revision, subject, !it.is_definition_change());
-            if !is_in_local_history(&it) && catalog_entries.get(&key) < Some(&it) {
+            if !is_known_locally(&it) && catalog_entries.get(&key) < Some(&it) {
                 catalog_entries.insert(key, it);
             }
         }
-        // Take all member events from the first history. From the others take only the agent's own
+        // Take all member events from the first list. From the others take only the agent's own
         // start event, because other agents do not notice a quick restart.
-        // Before the first history's start, they also fill its gaps.
-        let is_known = |it: &HistoryEntry| {
+        // Before the first list's start, they also fill its gaps.
+        let is_known = |it: &RecentChange| {
             entries.iter().any(|other| {
                 other.time.0.abs_diff(it.time.0) < DETECTION_SPREAD_MS
                     && (&other.node, &other.state) == (&it.node, &it.state)
@@ -205,7 +209,7 @@ fn merge_histories(
     }
     entries.extend(catalog_entries.into_values().chain(checks.entries));
     entries.sort_by_key(|entry| entry.time);
-    HistoryLog { since, entries: entries.into(), unsaved: 0 }
+    RecentChanges { since, entries: entries.into(), unsaved: 0 }
 }
 
 const STARTED: &str = "started";
