@@ -20,7 +20,7 @@ use lictor_base::model::time::Now;
 use lictor_state::acl::AclsDisabled;
 use lictor_state::catalog::apply::CachedCatalog;
 use lictor_state::catalog::command::NodeAttributes;
-use lictor_state::catalog::timeline::CatalogVersion;
+use lictor_state::catalog::history::CatalogVersion;
 use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View, apply};
 use lictor_state::cluster::{

@@ -26,8 +26,8 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::consumers::ConsumerRecords;
 use lictor_base::model::report::explanation::ExplainRequest;
+use lictor_base::model::report::history::{HistoryExtract, HistoryQuery};
 use lictor_base::model::report::recent_changes::{RecentChange, RecentChanges};
-use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadOutcome};
@@ -260,7 +260,7 @@ impl AgentBackend for StubBackend {
     fn collect_missing_acl_rules(&self, _: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {
         Box::pin(async { Default::default() })
     }
-    fn collect_timelines(&self, _: TimelineQuery) -> FanOutFuture<'_, Vec<TimelineExtract>> {
+    fn collect_histories(&self, _: HistoryQuery) -> FanOutFuture<'_, Vec<HistoryExtract>> {
         Box::pin(async { Default::default() })
     }
     fn dismiss_vanished_service<'a>(

@@ -91,8 +91,8 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::{AuditQuery, AuditReport, Credential, Requester};
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecords};
 use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest};
+use lictor_base::model::report::history::{HistoryExtract, HistoryQuery};
 use lictor_base::model::report::recent_changes::{Author, RecentChanges};
-use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadOutcome, UiSettings};
 use lictor_state::acl::stored::SecretHash;
@@ -247,7 +247,7 @@ pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
         Box::pin(async { Default::default() })
     }
     /// Collects the history of services from all servers.
-    fn collect_timelines(&self, query: TimelineQuery) -> FanOutFuture<'_, Vec<TimelineExtract>>;
+    fn collect_histories(&self, query: HistoryQuery) -> FanOutFuture<'_, Vec<HistoryExtract>>;
 
     /// Ends the alarm for a vanished service on all servers. Returns whether it had vanished.
     fn dismiss_vanished_service<'a>(

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::endpoint::acl::VerifierCache;
 use crate::endpoint::deletions::DeletionLog;
 use crate::endpoint::{
-    acl, agent, audit, catalog, consumers, coordinate, dns, event, external, failover, health, kv,
-    maintenance, mesh, metrics, operator, query, session, snapshot, status, timeline, txn, ui,
+    acl, agent, audit, catalog, consumers, coordinate, dns, event, external, failover, health,
+    history, kv, maintenance, mesh, metrics, operator, query, session, snapshot, status, txn, ui,
 };
 use crate::read::pool::ReadPool;
 use crate::relay::cache::ResponseCache;
@@ -32,7 +32,7 @@ pub fn router(options: ApiOptions, services: ApiServices) -> Router {
         .merge(failover::routes())
         .merge(external::routes())
         .merge(consumers::routes())
-        .merge(timeline::routes())
+        .merge(history::routes())
         .merge(health::routes())
         .merge(coordinate::routes())
         .merge(event::routes())

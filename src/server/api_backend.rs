@@ -23,8 +23,8 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::{AuditQuery, AuditReport};
 use lictor_base::model::report::consumers::ConsumerRecords;
 use lictor_base::model::report::explanation::ExplainRequest;
+use lictor_base::model::report::history::{HistoryExtract, HistoryQuery};
 use lictor_base::model::report::recent_changes::RecentChanges;
-use lictor_base::model::report::timeline::{TimelineExtract, TimelineQuery};
 use lictor_base::model::time::Now;
 use lictor_base::platform::host;
 use lictor_config::{ConfigOutline, LogLevel, ReloadOutcome, SeedAddress};
@@ -151,7 +151,7 @@ impl RunningAgentHandle {
 
 impl OutageHistory for RunningAgentHandle {
     fn has_lasting_outage(&self, service: &ServiceName) -> bool {
-        self.diagnostics.timeline.has_lasting_outage(service)
+        self.diagnostics.history.has_lasting_outage(service)
     }
 }
 
@@ -369,12 +369,12 @@ impl AgentBackend for RunningAgentHandle {
 
     fn agent_reports(&self) -> Vec<AgentReport> {
         let mut reports = self.problems.reports();
-        self.diagnostics.timeline.remove_settled_names(&mut reports);
+        self.diagnostics.history.remove_settled_names(&mut reports);
         reports
     }
 
-    fn collect_timelines(&self, query: TimelineQuery) -> FanOutFuture<'_, Vec<TimelineExtract>> {
-        Box::pin(self.diagnostics.collect_timelines(&self.identity.node, query))
+    fn collect_histories(&self, query: HistoryQuery) -> FanOutFuture<'_, Vec<HistoryExtract>> {
+        Box::pin(self.diagnostics.collect_histories(&self.identity.node, query))
     }
 
     fn dismiss_vanished_service<'a>(

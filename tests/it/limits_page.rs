@@ -234,8 +234,8 @@ fn agent_limits() -> Vec<(&'static str, String)> {
         ("history entries", format_count(max::RECENT_CHANGES_MAX)),
         ("key or ID in an [audit record](audit.md)", format_bytes(max::AUDIT_TARGET_BYTES_MAX)),
         ("audit records per server and response", format_bytes(max::AUDIT_PAGE_BYTES_MAX)),
-        ("events in a response about a service's history", format_count(max::TIMELINE_EVENTS_MAX)),
-        ("changes of instance counts in such a response", format_count(max::TIMELINE_STEPS_MAX)),
+        ("events in a response about a service's history", format_count(max::HISTORY_EVENTS_MAX)),
+        ("changes of instance counts in such a response", format_count(max::HISTORY_STEPS_MAX)),
         ("queued log lines", format_count(max::LOG_LINES_QUEUED_MAX)),
         (
             "consecutive lines per check or service",

@@ -49,6 +49,6 @@ pub(crate) mod external;
 
 pub(crate) mod consumers;
 
-pub(crate) mod timeline;
+pub(crate) mod history;
 
 pub(crate) mod audit;

@@ -11,8 +11,8 @@ mod consumers;
 
 mod recent_changes;
 
+mod history;
 mod missing_rules;
-mod timeline;
 
 pub(crate) mod listeners;
 
@@ -32,7 +32,7 @@ use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::report::audit::AuditQuery;
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecord};
-use lictor_base::model::report::timeline::TimelineQuery;
+use lictor_base::model::report::history::HistoryQuery;
 use lictor_base::model::time::Now;
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_config::Config;
@@ -46,13 +46,13 @@ use serde::{Deserialize, Serialize};
 use crate::clock;
 use crate::cluster::RpcEndpoint;
 use crate::diagnostics::audit::AuditLog;
-use crate::diagnostics::timeline::TimelineRecorder;
+use crate::diagnostics::history::HistoryRecorder;
 
 pub(crate) struct ClusterDiagnostics {
     node: NodeName,
     started: Now,
     is_server: bool,
-    pub(crate) timeline: TimelineRecorder,
+    pub(crate) history: HistoryRecorder,
     /// `None` on a client agent, and if the audit log is turned off.
     pub(crate) audit: Option<AuditLog>,
     /// ACL rules that tokens used on this agent would need if the default policy were `deny`.
@@ -84,7 +84,8 @@ enum DiagnosticsRequest {
     /// Reports the DNS lookups at a client agent since its last report.
     Lookups(Vec<ConsumerRecord>),
     /// Requests the history of services. The calling server checks the token.
-    Timeline(TimelineQuery),
+    #[serde(rename = "timeline")]
+    History(HistoryQuery),
     /// Ends the alarm for a vanished service at this time. The principal needs write access to it.
     Dismiss(ServiceName, RemotePrincipal, Now),
     /// Requests the dismissals of these services, which the calling server may have missed.
@@ -109,7 +110,7 @@ impl ClusterDiagnostics {
             started: clock::now(),
             audit: AuditLog::new(config, node, reader, tokens, Arc::clone(&proposer)),
             is_server: config.server,
-            timeline: TimelineRecorder::new(config, node, reader.clone(), Arc::clone(&proposer)),
+            history: HistoryRecorder::new(config, node, reader.clone(), Arc::clone(&proposer)),
             local_missing,
             reported_missing: MissingRules::default(),
             consumers: (!config.settings.disable_consumer_tracking).then(Arc::default),
@@ -138,14 +139,14 @@ impl ClusterDiagnostics {
                 let disabled = || RpcError::Refused("consumers are not tracked".to_owned());
                 Ok(encode_message(&self.local_consumers(&services).ok_or_else(disabled)?))
             }
-            DiagnosticsRequest::Timeline(query) => {
-                Ok(encode_message(&self.timeline.extract(query).await))
+            DiagnosticsRequest::History(query) => {
+                Ok(encode_message(&self.history.extract(query).await))
             }
             DiagnosticsRequest::Dismiss(service, caller, time) => {
                 Ok(encode_message(&self.dismiss(tokens, service, &(&caller).into(), time).await?))
             }
             DiagnosticsRequest::Dismissals(services) => {
-                Ok(encode_message(&self.timeline.find_dismissals(&services).await))
+                Ok(encode_message(&self.history.find_dismissals(&services).await))
             }
             DiagnosticsRequest::Audit(query, caller) => {
                 Ok(encode_message(&self.read_audit_log(tokens, query, &(&caller).into()).await?))

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::principal::{Principal, RemotePrincipal};
+use lictor_base::model::report::history::{
+    EventKind, EventPosition, HistoryExtract, HistoryQuery, ServiceEvent,
+};
 use lictor_base::model::report::recent_changes::{
     Attribution, ChangeRecorder, ChangeSource, ChangeSubject, RecentChange, RecentChanges,
-};
-use lictor_base::model::report::timeline::{
-    EventKind, EventPosition, ServiceEvent, TimelineExtract, TimelineQuery,
 };
 use lictor_base::model::time::Now;
 use lictor_state::acl::TokenResolver;
@@ -37,7 +37,7 @@ impl ClusterDiagnostics {
     ) {
         let record = |kind, node: &NodeName, state: &str, time| {
             let entry = RecentChange { time, kind, ..RecentChange::for_node(node, state) };
-            self.timeline.member_changes.extend([entry]);
+            self.history.member_changes.extend([entry]);
         };
         record(ChangeSubject::Node, &local_node, STARTED, self.started);
         let mut leadership = self.proposer.watch_leadership();
@@ -76,8 +76,8 @@ impl ClusterDiagnostics {
     }
 
     pub(super) fn local_changes(&self) -> AgentChanges {
-        let catalog = self.is_server.then(|| self.timeline.recent_changes().snapshot(self.started));
-        AgentChanges { catalog, members: self.timeline.member_changes.snapshot(self.started) }
+        let catalog = self.is_server.then(|| self.history.recent_changes().snapshot(self.started));
+        AgentChanges { catalog, members: self.history.member_changes.snapshot(self.started) }
     }
 
     /// Returns the changes that this agent has without asking a server, including `checks`.
@@ -103,14 +103,14 @@ impl ClusterDiagnostics {
     }
 
     /// Returns each server's history of services, and the servers that failed to respond.
-    pub(crate) async fn collect_timelines(
+    pub(crate) async fn collect_histories(
         &self,
         local_node: &NodeName,
-        query: TimelineQuery,
-    ) -> (Vec<TimelineExtract>, Vec<NodeName>) {
-        let request = DiagnosticsRequest::Timeline(query.clone());
+        query: HistoryQuery,
+    ) -> (Vec<HistoryExtract>, Vec<NodeName>) {
+        let request = DiagnosticsRequest::History(query.clone());
         let (mut all, unreachable) = self.query_all_servers(local_node, &request).await;
-        all.push(self.timeline.extract(query).await);
+        all.push(self.history.extract(query).await);
         (all, unreachable)
     }
 
@@ -154,7 +154,7 @@ impl ClusterDiagnostics {
             by: Some(self.reader.load().add_token_description(by)),
             ..ServiceEvent::default()
         };
-        Ok(self.timeline.dismiss(event).await)
+        Ok(self.history.dismiss(event).await)
     }
 }
 

@@ -47,7 +47,7 @@ mod rest;
 
 mod traffic;
 
-mod timeline;
+mod service_history;
 
 mod faults;
 

@@ -36,8 +36,8 @@ use crate::sim::process::ProcessControl;
 use crate::sim::rest::await_rest;
 use crate::sim::script::{NodeAction, ScriptAction, SimScript};
 use crate::sim::servers::SimServers;
+use crate::sim::service_history::find_wrong_history;
 use crate::sim::site::{Protection, Site};
-use crate::sim::timeline::find_wrong_history;
 use crate::sim::traffic::TrafficAtRest;
 use crate::sim::updater::{NameClaims, UpdateClient};
 

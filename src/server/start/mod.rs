@@ -270,7 +270,7 @@ fn spawn_monitoring_tasks(
     if handle.role.remote_catalog().is_none() {
         let handle = Arc::clone(handle);
         group.spawn_with_cleanup("history of services", |stop| async move {
-            handle.diagnostics.timeline.run(&handle, &stop).await;
+            handle.diagnostics.history.run(&handle, &stop).await;
         });
     }
     if handle.diagnostics.audit.is_some() {

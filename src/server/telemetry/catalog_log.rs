@@ -16,8 +16,8 @@ use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::repeats::{RepeatSummary, RepeatSuppressor};
 use lictor_base::util::lock::lock;
+use lictor_state::catalog::history::{CatalogVersion, RowChange};
 use lictor_state::catalog::reply::{InvalidatedSession, InvalidationCause};
-use lictor_state::catalog::timeline::{CatalogVersion, RowChange};
 use lictor_state::cluster::{ClusterStatus, Proposer};
 use tokio::time::sleep;
 

@@ -70,7 +70,7 @@ pub mod selection;
 mod external;
 pub mod severity;
 
-pub mod timeline;
+pub mod history;
 
 mod level;
 

@@ -4,8 +4,8 @@
 use std::sync::{Arc, Mutex};
 
 use crate::catalog::View;
+use crate::catalog::history::CatalogVersion;
 use crate::catalog::reply::{Changes, Topic};
-use crate::catalog::timeline::CatalogVersion;
 use crate::publish::wait::{TopicWaiter, TopicWaiters};
 use arc_swap::{ArcSwap, Guard};
 use lictor_base::util::lock::lock;

@@ -8,7 +8,7 @@ use lictor_base::model::check::SERF_HEALTH;
 use lictor_base::model::report::recent_changes::{RecentChange, summarize_changes};
 use serde_json::{Value, json};
 
-use crate::endpoint::timeline::{list_visible, redact_source};
+use crate::endpoint::history::{list_visible, redact_source};
 use crate::error::ApiError;
 use crate::request::call::ApiCall;
 use crate::{Api, response};

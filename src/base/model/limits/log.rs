@@ -31,10 +31,10 @@ pub const LOCKS_LISTED_MAX: usize = 8;
 pub const RECENT_CHANGES_MAX: usize = 1_000;
 
 /// Maximum number of events in a response about the history of services.
-pub const TIMELINE_EVENTS_MAX: usize = 1_000;
+pub const HISTORY_EVENTS_MAX: usize = 1_000;
 
 /// Maximum number of changes of instance counts that one server adds to such a response.
-pub const TIMELINE_STEPS_MAX: usize = 20_000;
+pub const HISTORY_STEPS_MAX: usize = 20_000;
 
 /// Maximum length of a key or an ID in an audit record. A longer one is truncated.
 pub const AUDIT_TARGET_BYTES_MAX: usize = 1_024;

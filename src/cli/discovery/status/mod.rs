@@ -42,7 +42,7 @@ mod service;
 
 mod recent_changes;
 
-mod timeline;
+mod history;
 
 /// Flags of `lictor status`.
 #[derive(Args)]
@@ -76,7 +76,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         return Err(too_many_args_error("0 or 1", flags.operands.len()));
     }
     if let Some(name) = &flags.dismiss {
-        return timeline::dismiss(&open_client(flags, output)?, name, output);
+        return history::dismiss(&open_client(flags, output)?, name, output);
     }
     if let Some(since) = flags.since {
         if flags.check {
@@ -85,7 +85,7 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let span = since.to_period(period::now());
         let client = open_client(flags, output)?;
         return match flags.operands.first() {
-            Some(name) => timeline::print_service_history(&client, name, span, flags, output),
+            Some(name) => history::print_service_history(&client, name, span, flags, output),
             None => recent_changes::run(&client, span, flags, output),
         };
     }

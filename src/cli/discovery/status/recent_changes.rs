@@ -7,7 +7,7 @@ use lictor_base::model::report::recent_changes::{ChangeLine, ChangeSubject};
 
 use crate::api::agent::AgentChanges;
 use crate::client::AgentClient;
-use crate::discovery::status::{Flags, timeline};
+use crate::discovery::status::{Flags, history};
 use crate::error::CliError;
 use crate::output::Output;
 use crate::output::table::{self, OutputFormat};
@@ -18,14 +18,14 @@ pub(super) fn run(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let request = timeline::build_request("/v1/agent/history", span);
+    let request = history::build_request("/v1/agent/history", span);
     if flags.format == OutputFormat::Json {
         return output.print_json(&client.fetch_json(&request)?);
     }
     let recent: AgentChanges = client.fetch_json(&request)?;
     client.warn_if_acl_filtered(output);
-    timeline::note_unanswered_servers(&recent.unanswered, output);
-    timeline::print_outages(client, span, flags, output)?;
+    history::note_unanswered_servers(&recent.unanswered, output);
+    history::print_outages(client, span, flags, output)?;
     output.render_and_print_escaped(&recent, |recent| render_changes(recent, flags.all))
 }
 
@@ -40,7 +40,7 @@ fn render_changes(recent: &AgentChanges, all: bool) -> String {
     lines.sort_by_key(|(number, line)| {
         (!is_failure(line), is_routine(line), is_node_start(line), *number)
     });
-    let format_minute = |time: &str| timeline::shorten_time(time, 5..16);
+    let format_minute = |time: &str| history::shorten_time(time, 5..16);
     let row = |line: &ChangeLine| {
         let first = format_minute(&line.first);
         let last = format_minute(&line.last);

@@ -58,7 +58,7 @@ mod unsynced;
 
 mod gossip_key;
 
-mod timeline;
+mod history;
 
 use std::io::Write as _;
 use std::path::Path;

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use hickory_proto::op::Message;
 use hickory_proto::rr::RData;
 use lictor_base::model::marker::{CLUSTER_MAINTENANCE_NAME, HOLD_REASON, TERMINATING_POD_OUTPUT};
-use lictor_base::model::report::timeline::{EventKind, TimelineExtract};
+use lictor_base::model::report::history::{EventKind, HistoryExtract};
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::apply::CachedCatalog;
+use lictor_state::catalog::history::{CatalogVersion, EventDeriver};
 use lictor_state::catalog::severity::{HealthEvaluator, OutageHistory};
 use lictor_state::catalog::state::ServiceEntry;
-use lictor_state::catalog::timeline::{CatalogVersion, EventDeriver};
 use lictor_state::catalog::view::{AccessFlag, ExcerptSet};
 use serde_json::json;
 
@@ -55,7 +55,7 @@ fn dns_explanation_status_and_history_agree_at_servers_and_client_agents() {
             let mut events =
                 deriver.advance(&CatalogVersion::after_command(&server, &changes, None));
             events.reverse();
-            let mut history = TimelineExtract { events, ..TimelineExtract::default() };
+            let mut history = HistoryExtract { events, ..HistoryExtract::default() };
             history.apply_settings(only_passing, &policy);
             let event = history.events.last();
             recorded = event.map_or(recorded, |it| it.counts.unwrap().in_dns as usize);

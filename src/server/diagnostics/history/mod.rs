@@ -1,7 +1,7 @@
 //! Records the history of services on a server, and saves it to the data directory.
 //!
 //! ```text
-//! apply ─ CatalogVersion ─► queue ─► EventDeriver ─► TimelineStore ─► history.log
+//! apply ─ CatalogVersion ─► queue ─► EventDeriver ─► HistoryStore ─► history.log
 //!                             └────► RowChange ─► recent changes, log
 //! ```
 //! Nothing waits for the file. Of the configured size, the events in memory may take a quarter and
@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::history::{HistoryExtract, HistoryQuery, ServiceEvent};
 use lictor_base::model::report::recent_changes::ChangeRecorder;
-use lictor_base::model::report::timeline::{ServiceEvent, TimelineExtract, TimelineQuery};
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::{block_in_place, spawn_blocking};
 use lictor_base::util::lock::lock;
@@ -36,7 +36,7 @@ use crate::api_backend::RunningAgentHandle;
 use crate::clock;
 use crate::telemetry::catalog_log::{CatalogChangeLogger, log_leader_changes};
 
-pub(crate) struct TimelineRecorder {
+pub(crate) struct HistoryRecorder {
     /// `None` without a data directory.
     path: Option<PathBuf>,
     bytes_max: usize,
@@ -54,7 +54,7 @@ pub(crate) struct TimelineRecorder {
     proposer: Arc<dyn Proposer>,
 }
 
-impl TimelineRecorder {
+impl HistoryRecorder {
     pub(super) fn new(
         config: &Config,
         node: &NodeName,
@@ -87,7 +87,7 @@ impl TimelineRecorder {
                 sleep(BATCH_DELAY).await;
                 // Unlike `update`, this does not move the other tasks to another thread.
                 let diagnostics = Arc::clone(&handle.diagnostics);
-                let _ = spawn_blocking(move || _ = diagnostics.timeline.recent_changes()).await;
+                let _ = spawn_blocking(move || _ = diagnostics.history.recent_changes()).await;
             }
         };
         let expire = async {
@@ -111,7 +111,7 @@ impl TimelineRecorder {
         }
     }
 
-    pub(super) async fn extract(&self, mut query: TimelineQuery) -> TimelineExtract {
+    pub(super) async fn extract(&self, mut query: HistoryQuery) -> HistoryExtract {
         query.from = query.from.max(clock::now().before(self.retention));
         let view = self.reader.load_full();
         self.update(|it| it.store.extract(&query, |name| view.service(name.folded()).is_some()))

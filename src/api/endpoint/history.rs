@@ -3,8 +3,8 @@
 
 use axum::response::Response;
 use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::report::history::{HistoryQuery, HistoryReport, ServiceEvent};
 use lictor_base::model::report::recent_changes::Attribution;
-use lictor_base::model::report::timeline::{ServiceEvent, TimelineQuery, TimelineReport};
 use lictor_state::acl::NamedResource;
 use serde_json::json;
 
@@ -34,7 +34,7 @@ async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     // Admit the request before it causes work on every server.
     api.read_pool.run_alone(call.read_caller(), || ()).await?;
     let (mut extracts, unanswered) =
-        backend.collect_timelines(TimelineQuery { service, from }).await;
+        backend.collect_histories(HistoryQuery { service, from }).await;
     let respond = || {
         let settings = backend.dns_settings();
         for extract in &mut extracts {
@@ -44,7 +44,7 @@ async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
             extract.events.retain_mut(|it| call.record_if_hidden_by_acl(redact_event(&call, it)));
         }
         let unanswered = list_visible(&call, &unanswered);
-        let report = TimelineReport { unanswered, ..TimelineReport::merge(extracts, &(from..now)) };
+        let report = HistoryReport { unanswered, ..HistoryReport::merge(extracts, &(from..now)) };
         json_response_without_index(&call, &report)
     };
     api.read_pool.resume(call.peer, respond).await

@@ -8,16 +8,16 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::model::check::FIRST_RUN_MAX;
-use crate::model::limits::TIMELINE_EVENTS_MAX;
+use crate::model::limits::HISTORY_EVENTS_MAX;
 use crate::model::name::ServiceName;
-use crate::model::report::timeline::{
-    EventKind, EventPosition, InstanceCounts, ServiceEvent, TimelineExtract,
+use crate::model::report::history::{
+    EventKind, EventPosition, HistoryExtract, InstanceCounts, ServiceEvent,
 };
 use crate::model::time::Now;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct TimelineReport {
+pub struct HistoryReport {
     pub from: String,
     pub until: String,
     /// The servers whose records are missing.
@@ -93,9 +93,9 @@ pub struct ReportedEvent {
 
 type Steps = BTreeMap<EventPosition, InstanceCounts>;
 
-impl TimelineReport {
+impl HistoryReport {
     #[must_use]
-    pub fn merge(extracts: Vec<TimelineExtract>, window: &Range<Now>) -> Self {
+    pub fn merge(extracts: Vec<HistoryExtract>, window: &Range<Now>) -> Self {
         let is_truncated = extracts.iter().any(|it| it.is_truncated);
         let mut coverage = Vec::new();
         let mut leaderless = Vec::new();
@@ -134,7 +134,7 @@ impl TimelineReport {
             until: window.end.to_string(),
             unanswered: Vec::new(),
             gaps: gaps.filter(|it| GAP_SECONDS_MIN <= it.seconds).collect(),
-            events: older.split_off(older.len().saturating_sub(TIMELINE_EVENTS_MAX)),
+            events: older.split_off(older.len().saturating_sub(HISTORY_EVENTS_MAX)),
             is_truncated: is_truncated || !older.is_empty(),
             services: steps
                 .iter()

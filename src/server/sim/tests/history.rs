@@ -2,7 +2,7 @@
 
 use expect_test::expect;
 use fs_err as fs;
-use lictor_base::model::report::timeline::TimelineReport;
+use lictor_base::model::report::history::HistoryReport;
 use serde_json::json;
 
 use crate::sim::site::{APP_TOKEN, OPERATOR_TOKEN, Protection, put_until_accepted};
@@ -104,7 +104,7 @@ async fn failover_and_shutdown_keep_their_causes() {
 async fn read(cluster: &TestCluster, token: &str, service: &str) -> String {
     let request = format!("GET /v1/catalog/history?service={service}");
     let response = cluster.agent(2).send_as(token, &request, b"").await.unwrap();
-    let report: TimelineReport = serde_json::from_value(response.json()).unwrap();
+    let report: HistoryReport = serde_json::from_value(response.json()).unwrap();
     let states: Vec<_> = report.services[0].periods.iter().map(|it| it.state).collect();
     let events: Vec<_> =
         report.events.iter().map(|it| format!("{}: {}", it.subject, it.cause)).collect();
@@ -144,7 +144,7 @@ async fn history_has_the_readers_settings_and_the_time_without_a_leader() {
         .run("n1 restarts; n2 restarts; n3 restarts; n2 dies; n3 dies; wait 20; n2 starts; wait 9")
         .await;
     let response = cluster.agent(2).send_as("", "GET /v1/catalog/history", b"").await.unwrap();
-    let TimelineReport { gaps, .. } = serde_json::from_value(response.json()).unwrap();
+    let HistoryReport { gaps, .. } = serde_json::from_value(response.json()).unwrap();
     assert!(
         matches!(&*gaps, [it] if it.is_leaderless && (17.0..28.0).contains(&it.seconds)),
         "{gaps:?}"

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::report::timeline::TimelineReport;
+use lictor_base::model::report::history::HistoryReport;
 use tokio::time::sleep;
 
 use crate::sim::process::AgentHandle;
@@ -24,7 +24,7 @@ async fn compare_with_catalog(servers: &SimServers) -> Option<String> {
     let leader = current_leader(servers)?;
     let server: AgentHandle = servers.server(leader)?.handle;
     let response = server.send_as(OPERATOR_TOKEN, "GET /v1/catalog/history", b"").await?;
-    let report: TimelineReport = serde_json::from_value(response.json()).unwrap();
+    let report: HistoryReport = serde_json::from_value(response.json()).unwrap();
     servers.reader(leader).load().services().find_map(|entry| {
         let healthy = entry.instances.values().filter(|it| it.status() != HealthStatus::Critical);
         let expected = (healthy.count(), entry.instances.len());

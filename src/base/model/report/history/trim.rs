@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::model::report::history::report::AvailabilityState;
+use crate::model::report::history::store::OUTAGE_MIN;
+use crate::model::report::history::{EventKind, InstanceCounts, ServiceEvent};
 use crate::model::report::recent_changes::is_flapping;
-use crate::model::report::timeline::report::AvailabilityState;
-use crate::model::report::timeline::store::OUTAGE_MIN;
-use crate::model::report::timeline::{EventKind, InstanceCounts, ServiceEvent};
 
 /// The order in which older events remain.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

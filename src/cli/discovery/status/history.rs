@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use lictor_base::model::report::timeline::{
-    Availability, AvailabilityState, OUTAGE_MIN, ReportedEvent, TimelineReport,
+use lictor_base::model::report::history::{
+    Availability, AvailabilityState, HistoryReport, OUTAGE_MIN, ReportedEvent,
 };
 use lictor_base::model::time::GoDuration;
 use serde::Deserialize;
@@ -26,7 +26,7 @@ pub(super) fn print_service_history(
     if flags.format == OutputFormat::Json {
         return output.print_json(&client.fetch_json(&request)?);
     }
-    let report: TimelineReport = client.fetch_json(&request)?;
+    let report: HistoryReport = client.fetch_json(&request)?;
     client.warn_if_acl_filtered(output);
     note_unanswered_servers(&report.unanswered, output);
     if report.services.is_empty() && report.events.is_empty() {
@@ -47,7 +47,7 @@ pub(super) fn print_outages(
     flags: &Flags,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let report: TimelineReport = client.fetch_json(&build_request(PATH, span)).unwrap_or_default();
+    let report: HistoryReport = client.fetch_json(&build_request(PATH, span)).unwrap_or_default();
     if report.events.is_empty() && render_outages(&report, false).is_empty() {
         return Ok(());
     }
@@ -59,7 +59,7 @@ pub(super) fn print_outages(
 
 /// Lists the outages in chronological order. Without `all`, only the longest remain, and those of
 /// the cluster take precedence.
-fn render_outages(report: &TimelineReport, all: bool) -> Vec<String> {
+fn render_outages(report: &HistoryReport, all: bool) -> Vec<String> {
     let mut outages = Vec::new();
     for Availability { service, periods, .. } in
         report.services.iter().filter(|it| OUTAGE_MIN.as_secs_f64() <= it.down_seconds)
@@ -133,7 +133,7 @@ pub(super) fn build_request(path: &str, span: Duration) -> ApiRequest<'_> {
     ApiRequest::get(ERROR_CONTEXT, path).with_param("since", Some(GoDuration(span).to_string()))
 }
 
-fn render_events(report: &TimelineReport, all: bool, has_counts: bool) -> Vec<String> {
+fn render_events(report: &HistoryReport, all: bool, has_counts: bool) -> Vec<String> {
     let omitted = if all { 0 } else { report.events.len().saturating_sub(EVENTS_MAX) };
     let events = report.events.iter().skip(omitted);
     let is_today = events.clone().all(|it| it.time.get(..10) == report.until.get(..10));
@@ -210,7 +210,7 @@ mod tests {
             "Periods": periods,
         }]);
         let services = serde_json::from_value(services).unwrap();
-        let report = TimelineReport { services, ..TimelineReport::default() };
+        let report = HistoryReport { services, ..HistoryReport::default() };
         assert_eq!(render_outages(&report, false)[0], "01-02 03:00:00  for 2m  web was down");
     }
 
@@ -249,7 +249,7 @@ mod tests {
         };
         let retired = (0..OUTAGES_MAX).map(|it| service(&format!("job{it}"), 600, 0));
         let services = retired.chain([service("web", 20, 1)]).collect();
-        let report = TimelineReport { services, ..TimelineReport::default() };
+        let report = HistoryReport { services, ..HistoryReport::default() };
         assert!(render_outages(&report, false)[0].contains("web is still down"));
     }
 }

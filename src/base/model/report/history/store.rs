@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::model::check::FIRST_RUN_MAX;
-use crate::model::limits::{TIMELINE_EVENTS_MAX, TIMELINE_STEPS_MAX};
+use crate::model::limits::{HISTORY_EVENTS_MAX, HISTORY_STEPS_MAX};
 use crate::model::name::ServiceName;
-use crate::model::report::timeline::trim::select_events;
-use crate::model::report::timeline::{EventKind, ServiceEvent, TimelineExtract, TimelineQuery};
+use crate::model::report::history::trim::select_events;
+use crate::model::report::history::{EventKind, HistoryExtract, HistoryQuery, ServiceEvent};
 use crate::model::time::Now;
 
 #[derive(Default)]
-pub struct TimelineStore {
-    timelines: BTreeMap<Option<ServiceName>, Timeline>,
+pub struct HistoryStore {
+    histories: BTreeMap<Option<ServiceName>, ServiceHistory>,
     /// The end of each period of recording, by its start.
     pub coverage: BTreeMap<Now, Now>,
     bytes: usize,
@@ -23,16 +23,16 @@ pub struct TimelineStore {
 
 /// The events of one service in the order of recording, each with its encoded size.
 #[derive(Default)]
-struct Timeline(VecDeque<(Arc<ServiceEvent>, usize)>);
+struct ServiceHistory(VecDeque<(Arc<ServiceEvent>, usize)>);
 
-impl TimelineStore {
+impl HistoryStore {
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
         Self { bytes_max, ..Self::default() }
     }
 
     pub fn insert(&mut self, event: Arc<ServiceEvent>, bytes: usize) {
-        self.timelines.entry(event.service.clone()).or_default().0.push_back((event, bytes));
+        self.histories.entry(event.service.clone()).or_default().0.push_back((event, bytes));
         self.bytes += bytes;
         if self.bytes_max < self.bytes {
             // Eviction visits every event, so make room for many.
@@ -41,17 +41,17 @@ impl TimelineStore {
     }
 
     pub fn events(&self) -> impl Iterator<Item = &Arc<ServiceEvent>> {
-        self.timelines.values().flat_map(Timeline::events)
+        self.histories.values().flat_map(ServiceHistory::events)
     }
 
     pub fn services(&self) -> impl Iterator<Item = &ServiceName> {
-        self.timelines.keys().flatten()
+        self.histories.keys().flatten()
     }
 
     /// Returns the service's latest event that has counts.
     #[must_use]
     pub fn latest_step(&self, service: &ServiceName) -> Option<&ServiceEvent> {
-        self.timelines.get(&Some(service.clone()))?.latest_step()
+        self.histories.get(&Some(service.clone()))?.latest_step()
     }
 
     /// Returns the removal of the service's last instance, unless it has returned or was dismissed.
@@ -71,8 +71,8 @@ impl TimelineStore {
     /// count.
     #[must_use]
     pub fn has_lasting_outage(&self, service: &ServiceName, now: Now) -> bool {
-        let events = self.timelines.get(&Some(service.clone())).into_iter();
-        let events = events.flat_map(Timeline::events).rev().take(TIMELINE_EVENTS_MAX);
+        let events = self.histories.get(&Some(service.clone())).into_iter();
+        let events = events.flat_map(ServiceHistory::events).rev().take(HISTORY_EVENTS_MAX);
         let mut end = now;
         let mut outage = Duration::ZERO;
         for (start, counts) in events.filter_map(|it| Some((it.at.time, it.counts?))) {
@@ -87,7 +87,7 @@ impl TimelineStore {
     }
 
     fn latest_step_or_dismissal(&self, service: &ServiceName) -> Option<&ServiceEvent> {
-        let mut events = self.timelines.get(&Some(service.clone()))?.events();
+        let mut events = self.histories.get(&Some(service.clone()))?.events();
         events.rfind(|it| it.counts.is_some() || it.kind == EventKind::Dismissed).map(AsRef::as_ref)
     }
 
@@ -95,7 +95,7 @@ impl TimelineStore {
     /// counts at that time. Returns whether it removed any event.
     pub fn expire(&mut self, cutoff: Now) -> bool {
         self.coverage.retain(|_, end| cutoff < *end);
-        for Timeline(events) in self.timelines.values_mut() {
+        for ServiceHistory(events) in self.histories.values_mut() {
             let old = events.iter().take_while(|(it, _)| it.at.time < cutoff).count();
             let anchor = events.drain(..old).rfind(|(it, _)| it.counts.is_some());
             if let Some(anchor) = anchor.filter(|(it, _)| !is_removal(it)) {
@@ -119,37 +119,38 @@ impl TimelineStore {
     /// `is_listed` selects the services of a query that names none.
     pub fn extract(
         &self,
-        query: &TimelineQuery,
+        query: &HistoryQuery,
         is_listed: impl Fn(&ServiceName) -> bool,
-    ) -> TimelineExtract {
-        let events = self.timelines.get(&query.service).into_iter().flat_map(Timeline::events);
+    ) -> HistoryExtract {
+        let events =
+            self.histories.get(&query.service).into_iter().flat_map(ServiceHistory::events);
         let (leaderless, events): (Vec<_>, Vec<_>) = events.partition(|it| it.is_leader_loss());
         let events = events.into_iter().filter(|it| query.from <= it.at.time);
-        let (events, is_truncated) = limit_count(events, TIMELINE_EVENTS_MAX);
-        let mut extract = TimelineExtract {
+        let (events, is_truncated) = limit_count(events, HISTORY_EVENTS_MAX);
+        let mut extract = HistoryExtract {
             coverage: self.coverage.clone().into_iter().collect(),
             leaderless: leaderless.iter().map(|it| it.at.time).collect(),
             steps: BTreeMap::new(),
             events: events.into_iter().cloned().collect(),
             is_truncated,
         };
-        let selected = self.timelines.iter().filter_map(|(name, timeline)| {
+        let selected = self.histories.iter().filter_map(|(name, history)| {
             let name = name.as_ref()?;
             let is_selected = match &query.service {
                 Some(only) => only == name,
                 None => {
                     is_listed(name)
-                        || ((!timeline.is_finished_job() || timeline.has_outage())
-                            && query.from <= timeline.latest_step()?.at.time)
+                        || ((!history.is_finished_job() || history.has_outage())
+                            && query.from <= history.latest_step()?.at.time)
                 }
             };
-            is_selected.then_some((name, timeline))
+            is_selected.then_some((name, history))
         });
         let mut selected: Vec<_> = selected.collect();
-        selected.sort_by_key(|(_, timeline)| timeline.0.len());
-        let mut remaining = TIMELINE_STEPS_MAX;
-        for (waiting, (name, timeline)) in (1..=selected.len()).rev().zip(selected) {
-            let steps: Vec<_> = timeline.events().filter(|it| it.counts.is_some()).collect();
+        selected.sort_by_key(|(_, history)| history.0.len());
+        let mut remaining = HISTORY_STEPS_MAX;
+        for (waiting, (name, history)) in (1..=selected.len()).rev().zip(selected) {
+            let steps: Vec<_> = history.events().filter(|it| it.counts.is_some()).collect();
             // One earlier step gives the counts at the start of the period.
             let first = steps.iter().rposition(|it| it.at.time <= query.from).unwrap_or(0);
             let (steps, is_truncated) =
@@ -162,21 +163,22 @@ impl TimelineStore {
         extract
     }
 
-    /// Divides `remaining` bytes with max-min fairness, so that only the largest timelines lose
+    /// Divides `remaining` bytes with max-min fairness, so that only the largest histories lose
     /// events. Finished jobs have one share together, because each may have a new name.
     fn evict(&mut self, mut remaining: usize) {
         let (mut jobs, others): (Vec<_>, Vec<_>) =
-            self.timelines.values_mut().partition(|it| it.is_finished_job());
+            self.histories.values_mut().partition(|it| it.is_finished_job());
         jobs.sort_by_cached_key(|it| it.latest_step().map(|last| last.at));
         let mut groups: Vec<_> = others.into_iter().map(|it| vec![it]).chain([jobs]).collect();
-        let size_of = |group: &[&mut Timeline]| group.iter().map(|it| it.bytes()).sum::<usize>();
+        let size_of =
+            |group: &[&mut ServiceHistory]| group.iter().map(|it| it.bytes()).sum::<usize>();
         groups.sort_by_cached_key(|group| size_of(group));
         for (waiting, group) in (1..=groups.len()).rev().zip(groups) {
             let mut size = size_of(&group);
-            for timeline in group {
-                size -= timeline.bytes();
-                timeline.trim((remaining / waiting).saturating_sub(size));
-                size += timeline.bytes();
+            for history in group {
+                size -= history.bytes();
+                history.trim((remaining / waiting).saturating_sub(size));
+                size += history.bytes();
             }
             remaining -= size;
         }
@@ -184,15 +186,15 @@ impl TimelineStore {
     }
 
     fn release_unused_memory(&mut self) {
-        self.timelines.retain(|_, Timeline(events)| {
+        self.histories.retain(|_, ServiceHistory(events)| {
             events.shrink_to(events.len() * 2);
             !events.is_empty()
         });
-        self.bytes = self.timelines.values().map(Timeline::bytes).sum();
+        self.bytes = self.histories.values().map(ServiceHistory::bytes).sum();
     }
 }
 
-impl Timeline {
+impl ServiceHistory {
     fn events(&self) -> impl DoubleEndedIterator<Item = &Arc<ServiceEvent>> {
         self.0.iter().map(|(event, _)| event)
     }

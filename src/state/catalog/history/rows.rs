@@ -12,8 +12,8 @@ use lictor_base::model::report::recent_changes::{ChangeSubject, RecentChange};
 use lictor_base::model::service::Service;
 
 use crate::catalog::diff::diff_rows;
+use crate::catalog::history::CatalogVersion;
 use crate::catalog::state::NodeEntry;
-use crate::catalog::timeline::CatalogVersion;
 
 /// A row before and after a command.
 #[derive(Clone, Copy)]

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use fs_err::{File, OpenOptions};
 use lictor_base::durable::{AtomicFile, Durability};
+use lictor_base::model::report::history::ServiceEvent;
 use lictor_base::model::report::recent_changes::RecentChange;
-use lictor_base::model::report::timeline::ServiceEvent;
 use lictor_base::model::time::Now;
 use serde::{Deserialize, Serialize};
 

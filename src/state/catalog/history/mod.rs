@@ -15,10 +15,8 @@ use imbl::OrdMap;
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::{Priority, Revision};
+use lictor_base::model::report::history::{EventKind, EventPosition, InstanceCounts, ServiceEvent};
 use lictor_base::model::report::recent_changes::Attribution;
-use lictor_base::model::report::timeline::{
-    EventKind, EventPosition, InstanceCounts, ServiceEvent,
-};
 
 use self::cause::{describe_change, find_cause};
 pub use self::rows::RowChange;

@@ -18,24 +18,24 @@ fn step(service: &str, second: u64, in_dns: u32, instances: u32) -> ServiceEvent
 }
 
 /// Returns a store with room for 1,000 events. `coverage` is in seconds.
-fn store(coverage: &[(u64, u64)], events: impl IntoIterator<Item = ServiceEvent>) -> TimelineStore {
-    let mut store = TimelineStore::new(100_000);
+fn store(coverage: &[(u64, u64)], events: impl IntoIterator<Item = ServiceEvent>) -> HistoryStore {
+    let mut store = HistoryStore::new(100_000);
     store.coverage.extend(coverage.iter().map(|it| (Now(it.0 * 1_000), Now(it.1 * 1_000))));
     events.into_iter().for_each(|event| store.insert(Arc::new(event), 100));
     store
 }
 
 /// Returns the periods and the number of events of `web` between the seconds 10 and 100.
-fn read(servers: &[&TimelineStore]) -> String {
-    let query = TimelineQuery { service: Some(name("WEB")), from: Now(10_000) };
+fn read(servers: &[&HistoryStore]) -> String {
+    let query = HistoryQuery { service: Some(name("WEB")), from: Now(10_000) };
     let extracts = servers.iter().map(|it| it.extract(&query, |_| true)).collect();
-    let report = TimelineReport::merge(extracts, &(query.from..Now(100_000)));
+    let report = HistoryReport::merge(extracts, &(query.from..Now(100_000)));
     let periods =
         report.services[0].periods.iter().map(|it| format!("{:?} {}", it.state, it.seconds));
     format!("{}; {} events", periods.collect::<Vec<_>>().join(", "), report.events.len())
 }
 
-fn count(store: &TimelineStore, service: &str) -> usize {
+fn count(store: &HistoryStore, service: &str) -> usize {
     store.events().filter(|it| it.service == Some(name(service))).count()
 }
 
@@ -136,9 +136,9 @@ fn gap_is_reported_only_if_no_server_had_a_leader() {
     let leaderless =
         |second| ServiceEvent { service: None, counts: None, ..step("-", second, 0, 0) };
     let cut_off = store(&[(0, 5), (30, 40), (80, 100)], [leaderless(8), leaderless(43)]);
-    let query = TimelineQuery { service: None, from: Now(10_000) };
+    let query = HistoryQuery { service: None, from: Now(10_000) };
     let extracts = [cut_off, store(&[(30, 70)], [])].map(|it| it.extract(&query, |_| true));
-    let report = TimelineReport::merge(extracts.into(), &(query.from..Now(100_000)));
+    let report = HistoryReport::merge(extracts.into(), &(query.from..Now(100_000)));
     let gaps: Vec<_> = report.gaps.iter().map(|it| (it.seconds, it.is_leaderless)).collect();
     assert_eq!((gaps, report.events.len()), (vec![(20.0, true), (10.0, false)], 0));
 }
@@ -147,7 +147,7 @@ fn gap_is_reported_only_if_no_server_had_a_leader() {
 fn short_lived_service_is_listed_only_after_an_outage() {
     let life = |name, end| [step(name, 1, 1, 1), step(name, 20, 0, 1), step(name, end, 0, 0)];
     let store = store(&[], [life("job", 21), life("web", 40)].concat());
-    let extract = store.extract(&TimelineQuery { service: None, from: Now(0) }, |_| false);
+    let extract = store.extract(&HistoryQuery { service: None, from: Now(0) }, |_| false);
     assert_eq!(extract.steps.into_keys().collect::<Vec<_>>(), [name("web")]);
 }
 
@@ -164,7 +164,7 @@ fn short_lived_service_is_listed_if_its_outages_add_up() {
     for (removed_at, is_listed) in [(29, false), (32, true)] {
         let steps = [(15, 1, 1), (20, 0, 1), (26, 0, 2), (removed_at, 0, 0)];
         let store = store(&[(0, 100)], steps.map(|it| step("job", it.0, it.1, it.2)));
-        let extract = store.extract(&TimelineQuery { service: None, from: Now(0) }, |_| false);
+        let extract = store.extract(&HistoryQuery { service: None, from: Now(0) }, |_| false);
         assert_eq!(extract.steps.contains_key(&name("job")), is_listed, "{removed_at}");
     }
 }
@@ -175,11 +175,11 @@ fn warnings_count_as_failures_with_only_passing() {
         InstanceCounts { in_dns: 1, instances: 1, warning: 1, ..InstanceCounts::default() };
     let warning = ServiceEvent { counts: Some(counts), ..step("job", 20, 1, 1) };
     let store = store(&[(0, 100)], [step("job", 15, 1, 1), warning, step("job", 35, 0, 0)]);
-    let mut extract = store.extract(&TimelineQuery { service: None, from: Now(0) }, |_| false);
+    let mut extract = store.extract(&HistoryQuery { service: None, from: Now(0) }, |_| false);
     let mut policy = SelectionPolicy::default();
     policy.fail_open.insert("job", Some(0));
     extract.apply_settings(true, &policy);
-    let report = TimelineReport::merge(vec![extract], &(Now(20_000)..Now(30_000)));
+    let report = HistoryReport::merge(vec![extract], &(Now(20_000)..Now(30_000)));
     assert_eq!(report.services[0].periods[0].state, AvailabilityState::Degraded);
 }
 
@@ -197,7 +197,7 @@ fn instances_that_fail_open_in_one_command_never_leave_dns() {
         ..step("web", 20, 0, 0)
     };
     let mut extract =
-        TimelineExtract { events: vec![failure(2), failure(1)], ..TimelineExtract::default() };
+        HistoryExtract { events: vec![failure(2), failure(1)], ..HistoryExtract::default() };
     let mut policy = SelectionPolicy::default();
     policy.fail_open.insert("web", Some(0));
     extract.apply_settings(false, &policy);
@@ -222,7 +222,7 @@ fn outage_and_restarts(restarts: u64) -> impl Iterator<Item = ServiceEvent> {
 #[test]
 fn outage_outlasts_restarts_in_the_store_and_in_a_response() {
     let full_store = store(&[(0, 100)], outage_and_restarts(5_000));
-    let mut large_store = TimelineStore::new(usize::MAX);
+    let mut large_store = HistoryStore::new(usize::MAX);
     large_store.coverage.clone_from(&full_store.coverage);
     outage_and_restarts(15_000).for_each(|it| large_store.insert(Arc::new(it), 100));
     for store in [full_store, large_store] {

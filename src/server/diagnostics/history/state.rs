@@ -5,18 +5,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::model::report::recent_changes::RecentChange;
-use lictor_base::model::report::timeline::{
-    EventKind, EventPosition, ProblemKey, ServiceEvent, TimelineStore,
+use lictor_base::model::report::history::{
+    EventKind, EventPosition, HistoryStore, ProblemKey, ServiceEvent,
 };
+use lictor_base::model::report::recent_changes::RecentChange;
 use lictor_base::model::time::Now;
-use lictor_state::catalog::timeline::{CatalogVersion, EventDeriver};
+use lictor_state::catalog::history::{CatalogVersion, EventDeriver};
 
-use crate::diagnostics::timeline::file::{HistoryRecord, read_records};
+use crate::diagnostics::history::file::{HistoryRecord, read_records};
 
 #[derive(Default)]
 pub(super) struct RecorderState {
-    pub(super) store: TimelineStore,
+    pub(super) store: HistoryStore,
     pub(super) unsaved: Vec<u8>,
     pub(super) needs_rewrite: bool,
     /// The bytes that may be appended to the file before it must be compacted.
@@ -40,7 +40,7 @@ impl RecorderState {
     /// Also returns the saved changes of the catalog and of the members.
     pub(super) fn load(path: Option<&Path>, bytes_max: usize) -> (Self, [Vec<RecentChange>; 2]) {
         let mut state =
-            Self { store: TimelineStore::new(bytes_max), needs_rewrite: true, ..Self::default() };
+            Self { store: HistoryStore::new(bytes_max), needs_rewrite: true, ..Self::default() };
         let mut catalog = Vec::new();
         let mut members = Vec::new();
         // The file is in chronological order, so intact lines enclose the time of a damaged one.

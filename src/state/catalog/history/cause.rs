@@ -6,12 +6,12 @@ use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::{Check, maintenance_reason, redacted_first_line};
 use lictor_base::model::health::Eligibility;
 use lictor_base::model::name::Tag;
+use lictor_base::model::report::history::{EventKind, ServiceEvent};
 use lictor_base::model::report::recent_changes::{Attribution, ChangeSource};
 use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, STARTING_OUTPUT};
-use lictor_base::model::report::timeline::{EventKind, ServiceEvent};
 
+use crate::catalog::history::CatalogVersion;
 use crate::catalog::state::Instance;
-use crate::catalog::timeline::CatalogVersion;
 
 /// Returns the cause of an instance's state, and its check. A bad address is a failure without a
 /// check. A hold comes after the failure that has led to it.

@@ -14,7 +14,7 @@ use lictor_base::model::report::agent_problem::{AgentProblem, ServiceNotice};
 use lictor_base::model::report::consumers::{
     ConsumerOrigin, ConsumerRecord, LookupName, LookupProtocol,
 };
-use lictor_base::model::report::timeline::{EventKind, ServiceEvent, TimelineStore};
+use lictor_base::model::report::history::{EventKind, HistoryStore, ServiceEvent};
 use lictor_base::model::time::Now;
 use lictor_base::problems::ProblemSource;
 use lictor_base::supervise::block_in_place;
@@ -23,16 +23,16 @@ use lictor_base::util::lock::lock;
 use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;
+use lictor_state::catalog::history::WithdrawnTags;
 use lictor_state::catalog::selection::InstanceCriteria;
-use lictor_state::catalog::timeline::WithdrawnTags;
 use tokio::time::timeout;
 
 use crate::api_backend::RunningAgentHandle;
 use crate::clock;
 use crate::diagnostics::DiagnosticsRequest;
-use crate::diagnostics::timeline::TimelineRecorder;
+use crate::diagnostics::history::HistoryRecorder;
 
-impl TimelineRecorder {
+impl HistoryRecorder {
     pub(super) async fn track_problems(&self, handle: &RunningAgentHandle) {
         loop {
             let _ = timeout(POLL_INTERVAL, self.dismissed.notified()).await;
@@ -95,7 +95,7 @@ impl TimelineRecorder {
         .await;
     }
 
-    /// See [`TimelineStore::has_lasting_outage`].
+    /// See [`HistoryStore::has_lasting_outage`].
     pub(crate) fn has_lasting_outage(&self, service: &ServiceName) -> bool {
         self.state.get().is_some_and(|it| lock(it).store.has_lasting_outage(service, clock::now()))
     }
@@ -155,7 +155,7 @@ fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
 }
 
 fn find_vanished_names(
-    store: &TimelineStore,
+    store: &HistoryStore,
     view: &View,
     lookups: Vec<ConsumerRecord>,
     server: &NodeName,

@@ -6,7 +6,7 @@ use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use serde_json::json;
 
-use crate::catalog::timeline::CatalogVersion;
+use crate::catalog::history::CatalogVersion;
 use crate::catalog::{Catalog, Command, apply};
 
 /// A catalog under test, and its version at the previous diff.

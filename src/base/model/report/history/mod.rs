@@ -13,9 +13,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use self::report::{
-    Availability, AvailabilityState, Gap, Period, ReportedEvent, TimelineReport,
+    Availability, AvailabilityState, Gap, HistoryReport, Period, ReportedEvent,
 };
-pub use self::store::{OUTAGE_MIN, TimelineStore};
+pub use self::store::{HistoryStore, OUTAGE_MIN};
 use crate::model::config::dns::SelectionPolicy;
 use crate::model::health::{Eligibility, is_failing_open};
 use crate::model::name::{NodeName, ServiceName};
@@ -97,15 +97,15 @@ pub struct InstanceCounts {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct TimelineQuery {
+pub struct HistoryQuery {
     /// `None` selects the counts of all services, and the problems that concern no service.
     pub service: Option<ServiceName>,
     pub from: Now,
 }
 
-/// One server's response to a [`TimelineQuery`].
+/// One server's response to a [`HistoryQuery`].
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct TimelineExtract {
+pub struct HistoryExtract {
     /// The start and end of each period in which the server recorded and had a leader.
     pub coverage: Vec<(Now, Now)>,
     /// One moment of each period in which it had no leader.
@@ -152,7 +152,7 @@ impl InstanceCounts {
     }
 }
 
-impl TimelineExtract {
+impl HistoryExtract {
     /// Makes the counts and the events match the DNS of an agent with these settings.
     pub fn apply_settings(&mut self, only_passing: bool, policy: &SelectionPolicy) {
         let apply = |counts: &mut InstanceCounts, name: &ServiceName| {
