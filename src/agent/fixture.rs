@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lictor_base::model::address::Address;
@@ -28,6 +28,7 @@ use lictor_state::cluster::{
     ReadConsistency,
 };
 use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -182,14 +183,14 @@ impl FakeCluster {
     }
 
     pub(crate) fn apply(&self, command: Command) -> Reply {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         let (catalog, publisher) = &mut *state;
         let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let (reply, changes) = apply::apply(catalog, revision, self.now(), &command);
         publisher.publish_changes(View::new(catalog.clone()), &changes);
         publisher.queue_version(CatalogVersion::after_command(catalog, &changes, None));
-        self.applied.lock().unwrap().push(command);
-        if let Some(versions) = &mut *self.versions.lock().unwrap() {
+        self.applied.lock().push(command);
+        if let Some(versions) = &mut *self.versions.lock() {
             versions.push(catalog.clone());
         }
         reply
@@ -200,11 +201,11 @@ impl FakeCluster {
     }
 
     pub(crate) fn catalog(&self) -> Catalog {
-        self.state.lock().unwrap().0.clone()
+        self.state.lock().0.clone()
     }
 
     pub(crate) fn applied_count(&self) -> usize {
-        self.applied.lock().unwrap().len()
+        self.applied.lock().len()
     }
 }
 
@@ -218,7 +219,7 @@ impl Proposer for FakeCluster {
         Box::pin(async move {
             assert!(!self.should_panic.swap(false, Ordering::SeqCst), "injected catalog panic");
             self.proposal_count.fetch_add(1, Ordering::SeqCst);
-            let latency = *self.latency.lock().unwrap();
+            let latency = *self.latency.lock();
             if let Some(latency) = latency {
                 tokio::time::sleep(latency).await;
             }
@@ -230,7 +231,7 @@ impl Proposer for FakeCluster {
             }
             if let Command::Register(registration) = &command
                 && let Some(service) = &registration.service
-                && self.denied_service.lock().unwrap().as_ref() == Some(&service.id)
+                && self.denied_service.lock().as_ref() == Some(&service.id)
             {
                 return Err(ProposeError::Denied);
             }
@@ -256,7 +257,7 @@ impl Proposer for FakeCluster {
     }
 
     fn subscribe_to_nodes(&self, nodes: &BTreeSet<NodeName>) {
-        self.subscribed_nodes.lock().unwrap().clone_from(nodes);
+        self.subscribed_nodes.lock().clone_from(nodes);
     }
 
     fn cluster_status(&self) -> ClusterStatus {
@@ -286,21 +287,21 @@ pub(crate) struct FakeProber {
 
 impl FakeProber {
     pub(crate) fn set_result(&self, id: &str, status: HealthStatus, output: &str) {
-        self.results.lock().unwrap().insert(id.to_owned(), (status, output.to_owned()));
+        self.results.lock().insert(id.to_owned(), (status, output.to_owned()));
     }
 
     pub(crate) fn run_count(&self, id: &str) -> usize {
-        self.runs.lock().unwrap().iter().filter(|(run, _)| run == id).count()
+        self.runs.lock().iter().filter(|(run, _)| run == id).count()
     }
 }
 
 impl Prober for FakeProber {
     fn run(&self, definition: Arc<CheckDefinition>, _output_bytes_max: usize) -> ProbeFuture {
         let id = definition.id.to_string();
-        self.runs.lock().unwrap().push((id.clone(), Instant::now()));
+        self.runs.lock().push((id.clone(), Instant::now()));
         assert!(!id.starts_with("torn") || 1 < self.run_count(&id), "injected scheduler panic");
-        let result = self.results.lock().unwrap().get(&id).cloned();
-        let delay = *self.delay.lock().unwrap();
+        let result = self.results.lock().get(&id).cloned();
+        let delay = *self.delay.lock();
         Box::pin(async move {
             if !delay.is_zero() {
                 advance_time(delay).await;
@@ -360,7 +361,7 @@ impl AgentHarness {
             cache.advance_revision(excerpt.revision);
             cache.replace_node(&node("n1"), excerpt.nodes.first());
             let view = cache.view(ExcerptSet::default());
-            cluster.state.lock().unwrap().1.publish_and_wake_all(view);
+            cluster.state.lock().1.publish_and_wake_all(view);
         }
         cluster.has_leader.store(!setup.is_leaderless, Ordering::SeqCst);
         let options = AgentOptions {

@@ -2,7 +2,7 @@
 //!
 //! Mutations are sent through a channel to a single task. Reading the local view is lock-free.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -23,6 +23,7 @@ use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::diff::diff_maps;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;

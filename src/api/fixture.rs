@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -43,6 +43,7 @@ use lictor_state::cluster::{
     ReadConsistency,
 };
 use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -70,7 +71,7 @@ struct FakeProposer {
 
 impl FakeProposer {
     fn apply(&self, command: &Command) -> Reply {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         let (catalog, publisher) = &mut *state;
         let revision = Revision(catalog.table_revisions().applied.0 + 1);
         let (reply, changes) = apply(catalog, revision, Now(0), command);
@@ -86,9 +87,9 @@ impl FakeProposer {
     ) -> Result<(), ProposeError> {
         if *principal != Principal::Agent {
             let writer = WriteAuthorizer::resolve(&*self.tokens, principal)?;
-            check(&writer, &self.state.lock().unwrap().0)?;
+            check(&writer, &self.state.lock().0)?;
         }
-        self.principals.lock().unwrap().push(principal.clone());
+        self.principals.lock().push(principal.clone());
         Ok(())
     }
 }

@@ -5,15 +5,15 @@
 //! than by full path.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use axum::http::{Method, StatusCode};
 use lictor_base::model::limits::{METRIC_LABEL_VALUES_MAX, NAME_BYTES_MAX};
 use lictor_base::model::name::NodeName;
-use lictor_base::util::lock::lock;
 use lictor_base::util::redact::redact;
 use lictor_state::catalog::state::ServiceEntry;
 use metrics::{Histogram, Label};
+use parking_lot::Mutex;
 use tokio::time::{Duration, Instant};
 
 use crate::request::inputs::ReadInputs;
@@ -151,7 +151,7 @@ fn limit_label_cardinality(text: &str) -> String {
     if NAME_BYTES_MAX < text.len() {
         return OVERFLOW_LABEL.to_owned();
     }
-    let mut seen = lock(&SEEN);
+    let mut seen = SEEN.lock();
     if !seen.contains(text) {
         if METRIC_LABEL_VALUES_MAX <= seen.len() {
             return OVERFLOW_LABEL.to_owned();

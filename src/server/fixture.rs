@@ -4,7 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
@@ -14,7 +14,6 @@ use lictor_base::model::cluster::member::Member;
 use lictor_base::network::Network;
 use lictor_base::supervise::TaskGroup;
 use lictor_base::tls::AgentTls;
-use lictor_base::util::lock::lock;
 use lictor_cluster::raft::fixture::{SimDisk, start_on_sim_disk};
 use lictor_cluster::raft::{RaftNode, RaftNodeError, RaftOptions};
 use lictor_cluster::remote::{CatalogCache, ServerRoute};
@@ -24,6 +23,7 @@ use lictor_dns::responder::query::QueryOptions;
 use lictor_dns::responder::{self, DnsTransport, IncomingQuery};
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::{ViewPublisher, ViewReader};
+use parking_lot::Mutex;
 use tokio::io::{DuplexStream, duplex};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -104,7 +104,7 @@ impl Host for SimulatedHost {
 
     fn bind_sockets(&self, config: &Config, _: &AgentTls) -> Result<ServerSockets, ServerError> {
         let cluster = self.bind_cluster_sockets(config)?;
-        let loopback = LoopbackListener(lock(&self.connections).take().unwrap().into());
+        let loopback = LoopbackListener(self.connections.lock().take().unwrap().into());
         Ok(ServerSockets {
             http: vec![HttpListener::Simulated(loopback)],
             dns: DnsSockets::default(),

@@ -2,16 +2,16 @@
 //!
 //! The simulator has the other implementation. All code above this trait is the same for both.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use lictor_base::network::Network;
 use lictor_base::supervise::TaskGroup;
 use lictor_base::tls::AgentTls;
-use lictor_base::util::lock::lock;
 use lictor_cluster::raft::{self, RaftNode, RaftNodeError, RaftOptions};
 use lictor_config::Config;
 use lictor_state::publish::ViewPublisher;
+use parking_lot::Mutex;
 
 use crate::ServerError;
 use crate::address::interfaces::{HostInterfaces, SystemInterfaces};
@@ -98,7 +98,7 @@ impl Host for SystemHost {
     }
 
     fn bind_sockets(&self, config: &Config, tls: &AgentTls) -> Result<ServerSockets, ServerError> {
-        ServerSockets::bind(config, tls, std::mem::take(&mut *lock(&self.inherited)))
+        ServerSockets::bind(config, tls, std::mem::take(&mut *self.inherited.lock()))
     }
 
     fn set_up_process(

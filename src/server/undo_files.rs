@@ -9,7 +9,7 @@
 use std::io::{self, Write};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,7 +20,6 @@ use lictor_base::model::limits::{STAGED_RESTORE_IDLE_MAX, UNDO_FILES_MAX};
 use lictor_base::model::marker::UNKNOWN_RPC_METHOD;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::supervise::spawn_blocking;
-use lictor_base::util::lock::lock;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_config::Config;
@@ -30,6 +29,7 @@ use lictor_state::cluster::{
     ProposeError, Proposer as _, ReadConsistency, RpcCall, RpcError, RpcMethod, RpcTransport,
 };
 use lictor_state::publish::ViewReader;
+use parking_lot::Mutex;
 
 use crate::clock;
 
@@ -98,7 +98,7 @@ impl UndoFiles {
         let this = Arc::clone(self);
         let write = move || {
             let Some(directory) = &this.directory else { return Ok(None) };
-            let directory = lock(directory);
+            let directory = directory.lock();
             this.write_and_prune(&directory, meta).map(Some)
         };
         let written = spawn_blocking(write).await.map_err(io::Error::other).and_then(|it| it);

@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::{Body, to_bytes};
@@ -23,7 +23,7 @@ use lictor_base::model::report::problem_watch::{
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::TaskGroup;
 use lictor_base::util::backoff::Backoff;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::task::JoinSet;
@@ -49,13 +49,13 @@ pub(crate) struct FailedWatches(Mutex<Vec<Weak<str>>>);
 
 impl FailedWatches {
     pub(crate) fn notice(&self) -> Option<String> {
-        let names = lock(&self.0).iter().filter_map(Weak::upgrade).collect::<Vec<_>>().join(", ");
+        let names = self.0.lock().iter().filter_map(Weak::upgrade).collect::<Vec<_>>().join(", ");
         (!names.is_empty())
             .then(|| format!("The last run of a watch handler failed; see the log: {names}"))
     }
 
     fn insert(&self, name: &str) -> Arc<str> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         let name = Arc::from(name);
         all.retain(|it| 0 < it.strong_count());
         all.push(Arc::downgrade(&name));

@@ -1,10 +1,11 @@
 use std::fmt::{self, Write as _};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::ServiceDefinition;
 use lictor_base::model::health::HealthStatus;
+use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::{DefaultGuard, set_default};
 use tracing::{Event, Level, Subscriber};
@@ -30,7 +31,7 @@ impl LogCapture {
 
     /// Asserts that the lines logged since the previous call match `expected`.
     fn check(&self, expected: &Expect) {
-        expected.assert_eq(&std::mem::take(&mut *self.0.lock().unwrap()));
+        expected.assert_eq(&std::mem::take(&mut *self.0.lock()));
     }
 }
 
@@ -42,7 +43,7 @@ impl<S: Subscriber> Layer<S> for LogCapture {
         }
         let mut fields = LogFields::default();
         event.record(&mut fields);
-        writeln!(self.0.lock().unwrap(), "{}:{}", fields.message, fields.fields).unwrap();
+        writeln!(self.0.lock(), "{}:{}", fields.message, fields.fields).unwrap();
     }
 }
 
@@ -182,7 +183,7 @@ async fn frequent_changes_are_summarized() {
 async fn invalid_host_name_is_logged_at_registration_and_restart() {
     let (capture, _guard) = LogCapture::start();
     let count_warnings = || {
-        let log = std::mem::take(&mut *capture.0.lock().unwrap());
+        let log = std::mem::take(&mut *capture.0.lock());
         log.matches("service `web ` is not a valid host name").count()
     };
     let dir = tempfile::tempdir().unwrap();
@@ -205,7 +206,7 @@ async fn invalid_host_name_is_logged_at_registration_and_restart() {
 #[tokio::test(start_paused = true)]
 async fn hung_checks_are_reported_and_do_not_block_another_source() {
     let (capture, _guard) = LogCapture::start();
-    let count_lines = |text: &str| capture.0.lock().unwrap().matches(text).count();
+    let count_lines = |text: &str| capture.0.lock().matches(text).count();
     let checks = (0..1_100).map(|number| interval_check(&format!("hang{number}"), 1)).collect();
     let files = FileDefinitions { checks, ..FileDefinitions::default() };
     let harness = AgentHarness::start(HarnessOptions { files, ..HarnessOptions::default() });

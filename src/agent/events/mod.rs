@@ -6,13 +6,13 @@
 //! waiters.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use lictor_base::model::cluster::event::UserEvent;
 use lictor_base::model::cluster::remote_job::REMOTE_JOB_EVENT;
 use lictor_base::model::limits::EVENTS_RETAINED_MAX;
 use lictor_base::model::name::{NodeName, Tag};
-use lictor_base::util::lock::lock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::LocalView;
@@ -125,7 +125,7 @@ impl SharedEventLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, UserEventLog> {
-        lock(&self.log)
+        self.log.lock()
     }
 }
 

@@ -6,13 +6,12 @@
 //! keeps running in its container. The check starts no new exec until that one has exited.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::AGENT_DEFINITIONS_MAX;
 use lictor_base::model::name::CheckId;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use reqwest::{Response, Url};
 use serde::Deserialize;
 use serde_json::json;
@@ -125,7 +124,7 @@ impl DockerClient {
     /// Sets or clears the ID of the running exec of `job` (a container and command), and returns
     /// the previous ID.
     fn replace_running_exec_id(&self, job: &DockerExec, started: Option<String>) -> Option<String> {
-        let mut all = lock(&self.running_execs);
+        let mut all = self.running_execs.lock();
         let Some(id) = started else { return all.remove(job) };
         // Limit the size of `running_execs`, because nothing else removes the entries of
         // deregistered checks.

@@ -10,13 +10,13 @@ use std::collections::HashMap;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 
 use lictor_base::model::external::ProbeNetworks;
 use lictor_base::model::limits::LOOKUPS_RUNNING_MAX;
-use lictor_base::util::lock::lock;
 use nix::sys::resource::{Resource, getrlimit};
+use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::sync::SetOnce;
 
@@ -126,7 +126,7 @@ impl ProbeResolver {
     }
 
     fn join_or_start_lookup(&self, host: String) -> io::Result<SharedLookup> {
-        let mut running = lock(&self.running);
+        let mut running = self.running.lock();
         if let Some(lookup) = running.get(&host) {
             return Ok(Arc::clone(lookup));
         }
@@ -137,7 +137,7 @@ impl ProbeResolver {
         let name = host.clone();
         thread::Builder::new().name("look-up".to_owned()).spawn(move || {
             let addresses = resolver.inner.lookup(&name);
-            if let Some(lookup) = lock(&resolver.running).remove(&name) {
+            if let Some(lookup) = resolver.running.lock().remove(&name) {
                 let _ = lookup.set(addresses);
             }
         })?;

@@ -7,7 +7,6 @@ use lictor_base::model::limits::SYNC_COMMANDS_MAX;
 use lictor_base::model::name::ServiceId;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::recent_changes::Author;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::{Deregistration, FailoverAction};
 use lictor_state::cluster::ProposeError;
@@ -61,9 +60,9 @@ impl CatalogSyncer {
         let outcome = self.propose_and_log_errors(command).await;
         match (outcome, item) {
             (SyncOutcome::InSync, Some(item)) => {
-                lock(&self.log).log_synced(&item, self.clock.now());
+                self.log.lock().log_synced(&item, self.clock.now());
             }
-            (SyncOutcome::Refused, item) => lock(&self.refused_items).extend(item),
+            (SyncOutcome::Refused, item) => self.refused_items.lock().extend(item),
             (SyncOutcome::InSync, None) | (SyncOutcome::NoLeader, _) => {}
         }
         outcome
@@ -77,20 +76,20 @@ impl CatalogSyncer {
         let local = self.local.load_full();
         let planned_from = self.baseline.as_ref().map_or(&*local, |it| &it.local);
         let now = self.clock.now();
-        planned_from.move_edited_check_first(&mut command, &lock(&self.synced_changes), now);
-        let author = planned_from.find_author(&command, &lock(&self.synced_changes), now);
+        planned_from.move_edited_check_first(&mut command, &self.synced_changes.lock(), now);
+        let author = planned_from.find_author(&command, &self.synced_changes.lock(), now);
         let changes = planned_from.list_changes_in(&command);
         match self.proposer.propose_until_allowed(author, &principals, command).await {
             Ok(reply) => match reply.into_result() {
                 Ok(true) => {
-                    lock(&self.synced_changes).add(changes, now);
+                    self.synced_changes.lock().add(changes, now);
                     SyncOutcome::InSync
                 }
                 // Not expected: only CAS and lock commands return `false`, and sync proposes
                 // neither.
                 Ok(false) => SyncOutcome::Refused,
                 Err(reject) => {
-                    lock(&self.refused).record(&subject, service, &reject.to_string());
+                    self.refused.lock().record(&subject, service, &reject.to_string());
                     SyncOutcome::Refused
                 }
             },
@@ -98,11 +97,11 @@ impl CatalogSyncer {
             Err(ProposeError::Stopping) => SyncOutcome::Refused,
             Err(error) if is_transient(&error) => SyncOutcome::NoLeader,
             Err(ProposeError::Denied | ProposeError::Unauthorized(_)) => {
-                lock(&self.refused).record(&subject, service, hint);
+                self.refused.lock().record(&subject, service, hint);
                 SyncOutcome::Refused
             }
             Err(error) => {
-                lock(&self.refused).record(&subject, service, &error.to_string());
+                self.refused.lock().record(&subject, service, &error.to_string());
                 SyncOutcome::Refused
             }
         }
@@ -115,7 +114,7 @@ impl CatalogSyncer {
         withdrawals: Vec<Withdrawal>,
         commands: &mut Vec<Command>,
     ) {
-        let refused = lock(&self.refused_items);
+        let refused = self.refused_items.lock();
         for Withdrawal { cause, command, id } in withdrawals {
             if refused.contains(&cause) {
                 commands.retain(|it| !removes(it, &id));

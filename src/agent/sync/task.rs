@@ -2,7 +2,7 @@
 //! whenever the node's catalog entry comes to differ from it, and periodically.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use futures_util::future::OptionFuture;
@@ -11,13 +11,13 @@ use lictor_base::model::name::CheckId;
 use lictor_base::model::number::Revision;
 use lictor_base::model::report::recent_changes::Author;
 use lictor_base::model::time::Now;
-use lictor_base::util::lock::lock;
 use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::Command;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::state::NodeEntry;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -161,7 +161,7 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
             () = stop.cancelled() => break,
             compared = syncer.sync_once(&due, extent) => compared,
         };
-        lock(&syncer.refused).finish_sync(&syncer.options.problems);
+        syncer.refused.lock().finish_sync(&syncer.options.problems);
         repair.record_sync(syncer.clock.now());
         let local = syncer.local.load();
         let status = |id: &CheckId| local.checks.get(id).map(|check| check.status);
@@ -226,7 +226,7 @@ impl CatalogSyncer {
             // Plan again, because removing a service also removes its unchanged checks.
             (plan, scope) = self.plan_next_sync(due, SyncExtent::Full);
         }
-        lock(&self.refused_items).clear();
+        self.refused_items.lock().clear();
         let is_switching = self.proposer.is_view_from_previous_cluster();
         let mut outcome = SyncOutcome::InSync;
         let is_node_written = plan.node_registration.is_some();
@@ -311,7 +311,7 @@ impl CatalogSyncer {
             let withdrawals = plan_withdrawals(&plan, &entry, &local, &scope);
             self.add_withdrawals(withdrawals, &mut plan.final_commands);
         }
-        let refused = lock(&self.refused_items);
+        let refused = self.refused_items.lock();
         let commands = plan.node_registration.iter().chain(&plan.commands);
         let mut items = commands.chain(&plan.final_commands).filter_map(SyncedItem::from_command);
         items.any(|item| !refused.contains(&item))
@@ -335,7 +335,7 @@ impl CatalogSyncer {
         let entry = self.load_entry();
         let local = LocalView::clone(&self.local.load());
         if let Some(before) = &self.baseline {
-            lock(&self.log).set_previous_view(&before.local);
+            self.log.lock().set_previous_view(&before.local);
         }
         let mut scope = self.select_scope(entry.as_ref(), &local, extent);
         scope.extend(SyncScope::from_checks(due));

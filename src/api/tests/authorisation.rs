@@ -50,7 +50,7 @@ async fn server_with_secrets() -> TestApi {
         assert!(output.starts_with("200\n"), "{line}: {output}");
     }
     // The server proposes the bootstrap on its own authority.
-    server.principals.lock().unwrap().clear();
+    server.principals.lock().clear();
     server
 }
 
@@ -99,7 +99,7 @@ async fn check_no_leak_or_write(line: &str, token: Option<&str>) -> Result<(), S
     }
     let unfiltered = send(&server, line, Some("master")).await;
     let master = Principal::from_secret(Some("master"));
-    if server.principals.lock().unwrap().iter().any(|principal| *principal != master) {
+    if server.principals.lock().iter().any(|principal| *principal != master) {
         return Err(format!("{line}: was not proposed on behalf of the caller"));
     }
     if !is_answered {

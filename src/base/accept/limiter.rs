@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::model::limits::CONNECTIONS_REFUSED_MAX;
 use crate::supervise::LogThrottle;
-use crate::util::lock::lock;
 
 /// Counts and limits the open connections across all listeners of one protocol.
 pub struct ConnectionLimiter {
@@ -167,7 +167,7 @@ impl ConnectionLimiter {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<PeerAddress, u32>> {
-        lock(&self.open)
+        self.open.lock()
     }
 }
 

@@ -3,13 +3,13 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
 
+use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::accept::Accept;
-use crate::util::lock::lock;
 
 /// The listeners of one port, typically one per address family. Only one task may accept at a time.
 pub struct TcpListeners(Arc<Mutex<ListenerSet>>);
@@ -29,7 +29,7 @@ struct ListenerSet {
 impl ListenerReplacer {
     pub fn replace(&self, listener: TcpListener) {
         if let Some(set) = self.0.upgrade() {
-            let mut set = lock(&set);
+            let mut set = set.lock();
             set.listeners = vec![listener];
             set.accepting_task.wake_by_ref();
         }
@@ -51,7 +51,7 @@ impl TcpListeners {
     /// Returns the bound addresses.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         let addresses: Vec<_> =
-            lock(&self.0).listeners.iter().map(TcpListener::local_addr).collect();
+            self.0.lock().listeners.iter().map(TcpListener::local_addr).collect();
         addresses.into_iter().flatten()
     }
 
@@ -69,7 +69,7 @@ impl Accept for TcpListeners {
         &self,
     ) -> impl Future<Output = io::Result<(TcpStream, SocketAddr)>> + Send {
         poll_fn(|context| {
-            let mut set = lock(&self.0);
+            let mut set = self.0.lock();
             set.accepting_task.clone_from(context.waker());
             let count = set.listeners.len();
             set.next_index = (set.next_index + 1) % count.max(1);

@@ -1,5 +1,6 @@
 use std::collections::VecDeque;
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -11,7 +12,7 @@ impl Accept for ScriptedListener {
     type Peer = ();
 
     async fn accept_connection(&self) -> io::Result<(u32, ())> {
-        let next = self.0.lock().unwrap().pop_front();
+        let next = self.0.lock().pop_front();
         match next {
             Some(next) => next.map(|stream| (stream, ())),
             None => std::future::pending().await,

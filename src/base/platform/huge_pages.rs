@@ -3,16 +3,14 @@
 //! Where the kernel gives them to all programs, each of the allocator's many partly used regions takes
 //! 2 MiB, which doubles the memory of an idle agent.
 
-use std::sync::Mutex;
-
-use crate::util::lock::lock;
+use parking_lot::Mutex;
 
 /// Whether this process has turned huge pages off, instead of inheriting that setting.
 static IS_DISABLED: Mutex<bool> = Mutex::new(false);
 
 /// Affects only memory that has not been used yet, so call it early.
 pub fn disable() {
-    *lock(&IS_DISABLED) |= change_setting(true);
+    *IS_DISABLED.lock() |= change_setting(true);
 }
 
 /// Runs `spawn` with the setting that this process has inherited, which the new process copies.
@@ -20,7 +18,7 @@ pub fn disable() {
 /// Changing the setting between `fork` and `exec` would need unsafe code, and would prevent the use of
 /// `posix_spawn`.
 pub(super) fn with_inherited_setting<T>(spawn: impl FnOnce() -> T) -> T {
-    let is_disabled = lock(&IS_DISABLED);
+    let is_disabled = IS_DISABLED.lock();
     let must_restore = *is_disabled && change_setting(false);
     let spawned = spawn();
     if must_restore {

@@ -23,16 +23,16 @@ mod throttle;
 mod log_throttle;
 
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::model::time::GoDuration;
 use crate::util::backoff::Backoff;
-use crate::util::lock::lock;
 
 pub use self::group::TaskGroup;
 pub use self::log_throttle::LogThrottle;
@@ -60,7 +60,7 @@ pub struct SupervisedTask {
 
 /// Returns the components that are running in this process, in start order.
 pub fn supervised_tasks() -> Vec<Arc<SupervisedTask>> {
-    lock(&TASKS).iter().filter_map(Weak::upgrade).collect()
+    TASKS.lock().iter().filter_map(Weak::upgrade).collect()
 }
 
 impl TaskSupervisor {
@@ -73,7 +73,7 @@ impl TaskSupervisor {
             started_at: Instant::now(),
             panics: AtomicU32::new(0),
         });
-        let mut tasks = lock(&TASKS);
+        let mut tasks = TASKS.lock();
         tasks.retain(|entry| 0 < entry.strong_count());
         tasks.push(Arc::downgrade(&task));
         Self { stop: stop.clone(), backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX), task }

@@ -1,12 +1,10 @@
 //! Limits the events of many keys, such as the requests of each address.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::util::lock::lock;
 
 /// Counts events in fixed windows of time. Unlike a token bucket for each key, it needs no eviction.
 pub struct RateWindow<K>(Mutex<(Instant, BTreeMap<K, u32>)>);
@@ -20,7 +18,7 @@ impl<K> Default for RateWindow<K> {
 impl<K: Ord> RateWindow<K> {
     /// Records an event, and returns the key's count in the current window of `length`.
     pub fn count(&self, key: K, length: Duration) -> u32 {
-        let (end, counts) = &mut *lock(&self.0);
+        let (end, counts) = &mut *self.0.lock();
         // A full table starts a new window: refusing new keys would let a caller with many keys
         // block all others.
         if *end <= Instant::now() || KEYS_MAX <= counts.len() {

@@ -2,7 +2,9 @@
 
 use std::cell::Cell;
 use std::panic;
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Once};
+
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -96,7 +98,7 @@ fn unpark_interrupts_blocking_backoff() {
     let thread = thread::spawn(move || {
         let mut supervisor = TaskSupervisor::new("test", &CancellationToken::new());
         while supervisor.run_sync_and_back_off_on_panic(|| {
-            let mut runs = counted.lock().unwrap();
+            let mut runs = counted.lock();
             *runs += 1;
             let count = *runs;
             drop(runs);
@@ -106,5 +108,5 @@ fn unpark_interrupts_blocking_backoff() {
     while !thread.is_finished() {
         thread.thread().unpark();
     }
-    assert_eq!(*runs.lock().unwrap(), 4);
+    assert_eq!(*runs.lock(), 4);
 }

@@ -1,11 +1,10 @@
 //! Shares a token bucket between tasks.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::util::lock::lock;
 use crate::util::rate::TokenBucket;
 
 /// A [`TokenBucket`] on the runtime's clock.
@@ -23,16 +22,16 @@ impl Throttle {
 
     /// See [`TokenBucket::try_take`].
     pub fn try_take(&self) -> bool {
-        lock(&self.bucket).try_take(self.started.elapsed())
+        self.bucket.lock().try_take(self.started.elapsed())
     }
 
     /// See [`TokenBucket::reserve`].
     pub fn reserve(&self, count: u32, wait_max: Duration) -> Duration {
-        lock(&self.bucket).reserve(count, wait_max, self.started.elapsed())
+        self.bucket.lock().reserve(count, wait_max, self.started.elapsed())
     }
 
     /// See [`TokenBucket::charge`].
     pub fn charge(&self, count: u32) -> bool {
-        lock(&self.bucket).charge(count, self.started.elapsed())
+        self.bucket.lock().charge(count, self.started.elapsed())
     }
 }

@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
 
 use crate::model::time::Now;
-use crate::util::lock::lock;
 
 /// The servers for which a wrong clock was logged, and with which no handshake has succeeded since.
 #[derive(Default)]
@@ -20,7 +19,7 @@ pub(in crate::tls) struct ClockWarnings(Mutex<BTreeSet<SocketAddr>>);
 impl ClockWarnings {
     /// Returns whether the warning about `server` is new.
     pub(in crate::tls) fn insert(&self, server: SocketAddr) -> bool {
-        let mut servers = lock(&self.0);
+        let mut servers = self.0.lock();
         if SERVERS_MAX <= servers.len() && !servers.contains(&server) {
             servers.pop_first();
         }
@@ -28,7 +27,7 @@ impl ClockWarnings {
     }
 
     pub(in crate::tls) fn remove(&self, server: SocketAddr) {
-        lock(&self.0).remove(&server);
+        self.0.lock().remove(&server);
     }
 }
 

@@ -28,7 +28,6 @@ use crate::supervise::process::wall_time;
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::contexts::{self, TlsContexts, crypto_provider, protocol_versions};
 use crate::tls::{AgentTls, TlsError, files, ring_provider, trust};
-use crate::util::lock::lock;
 
 impl AgentTls {
     /// Uses an issued certificate for new connections. An enrolled agent also trusts its roots,
@@ -47,7 +46,7 @@ impl AgentTls {
             .map_err(|_| TlsError::unusable("the private key is invalid"))?;
         let identity = CertifiedKey::from_der(chain, key, &ring_provider());
         let identity = Some(Arc::new(identity.map_err(TlsError::unusable)?));
-        let mut state = lock(&self.0.issued);
+        let mut state = self.0.issued.lock();
         let issued_roots = certificate.roots.clone();
         let changed = IssuedState { identity, issued_roots, ..state.clone() };
         self.publish_contexts(&self.0.contexts.load_full(), &changed)?;
@@ -61,7 +60,7 @@ impl AgentTls {
     /// # Errors
     /// Returns an error, and changes nothing, if a certificate is invalid.
     pub fn set_cluster_roots(&self, roots: Vec<TrustedRoot>) -> Result<(), TlsError> {
-        let mut state = lock(&self.0.issued);
+        let mut state = self.0.issued.lock();
         if state.catalog_roots != roots {
             let changed = IssuedState { catalog_roots: roots, ..state.clone() };
             self.publish_contexts(&self.0.contexts.load_full(), &changed)?;

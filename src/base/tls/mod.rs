@@ -51,10 +51,11 @@ use std::fmt;
 use std::io;
 use std::mem::discriminant;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use rustls::CertificateError;
 use tokio::sync::watch;
 
@@ -71,7 +72,6 @@ pub use self::provider::ring_provider;
 use crate::model::cluster::enrolment::Digest;
 use crate::model::config::tls::TlsConfig;
 use crate::model::name::Datacenter;
-use crate::util::lock::lock;
 
 /// The reloadable TLS state of an agent. The default encrypts nothing. Clones share the same state.
 #[derive(Clone, Default)]
@@ -111,7 +111,7 @@ impl AgentTls {
     /// and revocations from the cluster CA stay. A change of the kind of issuance needs a restart,
     /// so that a reload cannot switch an enrolled agent to plaintext.
     pub fn reload_from(&self, newer: &Self) {
-        let state = lock(&self.0.issued);
+        let state = self.0.issued.lock();
         let current = self.0.contexts.load_full();
         let newer = newer.0.contexts.load_full();
         if current.issuance().map(discriminant) != newer.issuance().map(discriminant) {

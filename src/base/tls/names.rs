@@ -1,15 +1,15 @@
 //! Defines the names in server certificates, and the verifiers that skip name or certificate
 //! checks.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustls::client::danger::{ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, Error};
 
 use crate::model::name::Datacenter;
 use crate::tls::signatures::verify_signatures_with_ring;
-use crate::util::lock::lock;
 
 /// The components of the name in a server's certificate, `server.DATACENTER.DOMAIN`.
 #[derive(Clone, Debug)]
@@ -65,7 +65,7 @@ impl AnyCertVerifier {
     /// Returns the most recently presented certificate chain.
     #[must_use]
     pub fn last_chain(&self) -> Vec<CertificateDer<'static>> {
-        lock(&self.seen).clone()
+        self.seen.lock().clone()
     }
 }
 
@@ -79,7 +79,7 @@ impl ServerCertVerifier for AnyCertVerifier {
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let chain = [end_entity].into_iter().chain(intermediates);
-        *lock(&self.seen) = chain.map(|certificate| certificate.clone().into_owned()).collect();
+        *self.seen.lock() = chain.map(|certificate| certificate.clone().into_owned()).collect();
         Ok(ServerCertVerified::assertion())
     }
 

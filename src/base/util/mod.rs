@@ -6,7 +6,6 @@ pub mod config_error;
 pub mod error_chain;
 pub mod go_escape;
 pub mod list;
-pub mod lock;
 pub mod pattern;
 pub mod rate;
 pub mod redact;

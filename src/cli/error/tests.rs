@@ -2,11 +2,12 @@
 
 use std::io::{self, Write};
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use expect_test::{Expect, expect};
 use lictor_base::util::config_error::SourceLocation;
 use lictor_config::ConfigLoadError;
+use parking_lot::Mutex;
 
 use crate::error::{CliError, print_error};
 use crate::output::Output;
@@ -46,7 +47,7 @@ fn file_names_are_escaped_on_a_terminal() {
     let mut output = Output::from_writers(io::sink(), stderr.clone(), true);
     print_error(&CliError::Config(ConfigLoadError { errors: vec![config_error] }), &mut output);
     print_error(&status_error(500, "x\nFORGED"), &mut output);
-    let bytes = stderr.0.lock().expect("the lock is not poisoned").clone();
+    let bytes = stderr.0.lock().clone();
     let stderr_text = String::from_utf8(bytes).expect("the output is UTF-8");
     expect![[r"
         a\nFORGED \u001b[31m.json:1:2: wrong
@@ -144,7 +145,7 @@ fn check(error: &CliError, code: u8, stderr_text: &Expect) {
     let mut output = Output::from_writers(ClosedPipe, stderr.clone(), false);
     let exit = print_error(error, &mut output);
     assert_eq!(format!("{exit:?}"), format!("{:?}", ExitCode::from(code)));
-    let bytes = stderr.0.lock().expect("the lock is not poisoned").clone();
+    let bytes = stderr.0.lock().clone();
     stderr_text.assert_eq(&String::from_utf8(bytes).expect("the output is UTF-8"));
 }
 
@@ -154,7 +155,7 @@ struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
 impl Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().expect("the lock is not poisoned").extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 

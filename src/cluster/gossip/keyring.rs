@@ -7,11 +7,11 @@
 use std::borrow::Cow;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use lictor_base::model::cluster::gossip_key::{GossipKey, KeyringOperation, KeyringReport};
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
@@ -98,7 +98,7 @@ impl Keyring {
             let refusal = Some("Keyring is empty (encryption not enabled)".to_owned());
             return KeyringReport { keys: Vec::new(), refusal };
         };
-        let file = lock(&encryption.file);
+        let file = encryption.file.lock();
         let before = encryption.keys.load_full();
         let position = |key: &GossipKey| before.iter().position(|entry| entry.secret == *key);
         let mut keys = before.to_vec();

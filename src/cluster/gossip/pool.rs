@@ -18,7 +18,6 @@ use lictor_base::model::limits::{EVENTS_WAITING_MAX, MEMBER_TAGS_BYTES_MAX};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
-use lictor_base::util::lock::lock;
 use tokio::net::UdpSocket;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -82,7 +81,7 @@ pub struct GossipPool {
     local: (MemberIdentity, Datacenter),
     is_address_missing: Arc<AtomicBool>,
     /// See [`Self::recently_joined`].
-    joined: Arc<std::sync::Mutex<Vec<SocketAddr>>>,
+    joined: Arc<parking_lot::Mutex<Vec<SocketAddr>>>,
     callbacks: Callbacks,
     tasks: TaskTracker,
 }
@@ -302,7 +301,7 @@ impl GossipPool {
             match response.await.unwrap_or(Err(GossipError::Left)) {
                 Ok(name) => {
                     if self.is_address_missing() {
-                        let mut joined = lock(&self.joined);
+                        let mut joined = self.joined.lock();
                         joined.retain(|it| it != address);
                         joined.insert(0, *address);
                         joined.truncate(JOINED_ADDRESSES_MAX);
@@ -329,7 +328,7 @@ impl GossipPool {
     pub async fn set_address(&self, address: Option<IpAddr>) {
         // The request fails only after this agent has left.
         let _ = self.requests.send(PoolRequest::SetAddress(address)).await;
-        let joined = address.map(|_| std::mem::take(&mut *lock(&self.joined)));
+        let joined = address.map(|_| std::mem::take(&mut *self.joined.lock()));
         for address in joined.unwrap_or_default() {
             let reply = oneshot::channel().0;
             let _ = self.requests.send(PoolRequest::Join { address, reply }).await;
@@ -340,7 +339,7 @@ impl GossipPool {
     /// have lost theirs too, the member list lacks the new ones.
     #[must_use]
     pub fn recently_joined(&self) -> Vec<SocketAddr> {
-        lock(&self.joined).clone()
+        self.joined.lock().clone()
     }
 
     /// Asks the agent at `witness` to connect to this agent at `ip`. No member list changes.
@@ -352,7 +351,7 @@ impl GossipPool {
     /// Suspends the reports of blocked UDP while the host lacks the advertised address.
     pub fn set_address_missing(&self, is_missing: bool) {
         self.is_address_missing.store(is_missing, Ordering::Relaxed);
-        lock(&self.joined).retain(|_| is_missing);
+        self.joined.lock().retain(|_| is_missing);
     }
 
     #[must_use]

@@ -5,11 +5,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use fs_err as fs;
 use lictor_base::supervise::spawn_blocking;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 
 use crate::raft::data_dir::{random_node_id, write_file_atomic};
 use crate::raft::lineage::LineageStore;
@@ -72,7 +72,7 @@ impl ClusterIdStore {
         let id = Arc::clone(&self.id);
         let write_lock = Arc::clone(&self.write_lock);
         let write = move || -> io::Result<u64> {
-            let _guard = lock(&write_lock);
+            let _guard = write_lock.lock();
             if id.get().is_none() {
                 write_file_atomic(&data_dir, CLUSTER_ID_FILE, &cluster.to_string())?;
             }
@@ -109,7 +109,7 @@ mod tests {
     async fn cluster_id_is_persisted_after_caller_cancels() {
         let dir = tempfile::tempdir().unwrap();
         let cluster = ClusterIdStore::open(dir.path().to_owned()).unwrap();
-        let slow_disk = cluster.write_lock.lock().unwrap();
+        let slow_disk = cluster.write_lock.lock();
         assert_eq!(cluster.get_or_persist_cluster_id(7).now_or_never().map(Result::unwrap), None);
         drop(slow_disk);
         while cluster.id().is_none() {

@@ -16,14 +16,13 @@
 use std::error::Error;
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use fs_err::{self as fs, File};
 use lictor_base::model::limits::PROPOSED_BYTES_MAX;
 use lictor_base::platform::files::disk_usage;
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::ProposeError;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -253,7 +252,7 @@ impl DiskHealth {
     pub(in crate::raft) fn reserve_space(&self, bytes: usize) -> Result<(), ProposeError> {
         self.ensure_writable()?;
         let bytes = u64::try_from(bytes).unwrap_or(u64::MAX).saturating_mul(WRITE_AMPLIFICATION);
-        let mut cached = lock(&self.free_space_cache);
+        let mut cached = self.free_space_cache.lock();
         let fresh = cached.filter(|(at, free_bytes)| {
             at.elapsed() < FREE_SPACE_CACHE_TTL
                 && self.free_bytes_min <= free_bytes.saturating_sub(bytes)

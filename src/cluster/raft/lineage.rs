@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use fs_err as fs;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::LineageReport;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::raft::data_dir::write_file_atomic;
@@ -113,7 +113,7 @@ impl LineageStore {
         let Some(data_dir) = self.data_dir.clone() else { return Ok(()) };
         let current = Arc::clone(&self.current);
         let write = move || {
-            let data_dir = lock(&data_dir);
+            let data_dir = data_dir.lock();
             current.load().write(&data_dir)
         };
         spawn_blocking(write).await.map_err(io::Error::other)?

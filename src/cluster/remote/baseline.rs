@@ -5,15 +5,14 @@
 //! and the agent then uploads it again.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
 use flate2::Compression;
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
 use lictor_base::model::number::Revision;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::ExcerptKey;
+use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
@@ -127,7 +126,7 @@ impl BaselineCache {
             BaselineSource::Hash(id) => (id, None),
             BaselineSource::Compressed(compressed) => (hash(&compressed), Some(compressed)),
         };
-        let Generations { current, current_bytes, previous } = &mut *lock(&self.0);
+        let Generations { current, current_bytes, previous } = &mut *self.0.lock();
         if let Some(compressed) = current.get(&id) {
             return Some(compressed.clone());
         }

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,12 +19,12 @@ use lictor_base::model::limits::{
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
-use lictor_base::util::lock::lock;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::apply::OutageBaseline;
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use lictor_state::publish::{ViewReader, view_channel};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OnceCell, SetOnce};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -229,33 +229,33 @@ impl CatalogCache {
     /// Returns the time since a server last confirmed that the cache is current.
     #[must_use]
     pub fn time_since_last_confirmation(&self) -> Duration {
-        lock(&self.shared.state).contact.age()
+        self.shared.state.lock().contact.age()
     }
 
     /// Returns the time since the last confirmation and, during and shortly after an outage, the
     /// state before it. DNS needs both for each batch of queries.
     #[must_use]
     pub fn age_and_outage_baseline(&self) -> (Duration, Option<Arc<OutageBaseline>>) {
-        let before_update = lock(&self.shared.before_update).clone();
+        let before_update = self.shared.before_update.lock().clone();
         before_update.unwrap_or_else(|| {
-            let mut state = lock(&self.shared.state);
+            let mut state = self.shared.state.lock();
             (state.contact.age(), state.outage.baseline())
         })
     }
 
     pub fn set_node_failure_timeout(&self, timeout: Duration) {
-        lock(&self.shared.state).outage.failure_timeout = timeout;
+        self.shared.state.lock().outage.failure_timeout = timeout;
     }
 
     /// Returns whether all services have been prefetched, and `name` is not among them.
     #[must_use]
     pub fn is_service_known_absent(&self, name: &ServiceName) -> bool {
-        lock(&self.shared.state).prefetcher.store.is_known_absent(name)
+        self.shared.state.lock().prefetcher.store.is_known_absent(name)
     }
 
     /// Returns whether a server that has a leader is keeping the cache current.
     pub(super) fn is_confirmed(&self) -> bool {
-        lock(&self.shared.state).contact.is_connected()
+        self.shared.state.lock().contact.is_connected()
     }
 
     /// Returns whether a call to every known server has failed since the last response.
@@ -268,7 +268,7 @@ impl CatalogCache {
     /// while no server is reachable. Until the first call, the services restored from the cache
     /// file are left unchanged.
     pub fn configure_prefetch(&self, scope: PrefetchScope) {
-        let mut state = lock(&self.shared.state);
+        let mut state = self.shared.state.lock();
         if let Some(change) = state.prefetcher.set_acl_rules_and_limits(scope) {
             state.queue_prefetch_change_for_file(change, &self.shared);
             self.shared.resubscribe.notify_one();
@@ -277,27 +277,27 @@ impl CatalogCache {
 
     #[must_use]
     pub fn prefetch_state(&self) -> PrefetchState {
-        lock(&self.shared.state).prefetcher.state
+        self.shared.state.lock().prefetcher.state
     }
 
     /// Returns how often the cached data has differed from a server's since the agent started.
     #[must_use]
     pub fn mismatch_count(&self) -> u64 {
-        lock(&self.shared.state).mismatch_count
+        self.shared.state.lock().mismatch_count
     }
 
     /// Returns the highest revision of the servers that has changed the cache. The revision of the
     /// cache's view can be higher, because it also counts local changes.
     #[must_use]
     pub fn required_revision(&self) -> Revision {
-        lock(&self.shared.state).revision_min
+        self.shared.state.lock().revision_min
     }
 
     /// Pins `keys` in place of those of the previous call. The subscription fetches them in the
     /// background.
     pub(super) fn pin(&self, keys: impl Iterator<Item = ExcerptKey>) {
         let own_keys = self.shared.own_keys.iter().cloned();
-        lock(&self.shared.state).pinned = own_keys.chain(keys.take(ALIASED_NODES_MAX)).collect();
+        self.shared.state.lock().pinned = own_keys.chain(keys.take(ALIASED_NODES_MAX)).collect();
         self.shared.resubscribe.notify_one();
     }
 
@@ -327,7 +327,7 @@ impl CatalogCache {
         key: &ExcerptKey,
     ) -> Result<(SubscribeOutcome, Instant), RemoteQueryError> {
         let answer = {
-            let mut in_flight = lock(&self.shared.in_flight);
+            let mut in_flight = self.shared.in_flight.lock();
             if EXCERPTS_PENDING_MAX <= in_flight.len() && !in_flight.contains_key(key) {
                 return Err(RemoteQueryError::Overloaded);
             }
@@ -350,7 +350,7 @@ impl CatalogCache {
         let (forwarding, at_least) = {
             // The cluster has just been replaced by a new one, in which the service or node may not
             // be registered again yet. Prefer the data that was prefetched from the old cluster.
-            let mut state = lock(&self.shared.state);
+            let mut state = self.shared.state.lock();
             if state.switch != ClusterSwitch::None
                 && let Some(copied) =
                     state.cache_from_prefetched_data(key, self.now(), &self.shared)
@@ -460,7 +460,7 @@ impl CatalogCache {
         key: &ExcerptKey,
         services: &BTreeSet<ServiceName>,
     ) -> Vec<(ExcerptKey, Revision)> {
-        let state = lock(&self.shared.state);
+        let state = self.shared.state.lock();
         let with_revision = |key: ExcerptKey| {
             let known = state.excerpts.base_revision_for_request(&key);
             (key, known)
@@ -514,8 +514,8 @@ impl CatalogCache {
     /// Runs a change that takes long for a large service. Until it ends, DNS gets the age and the
     /// baseline from before it, instead of waiting for the lock.
     fn update<T>(&self, change: impl FnOnce(&mut CatalogCacheState) -> T) -> T {
-        let mut state = lock(&self.shared.state);
-        *lock(&self.shared.before_update) = Some((state.contact.age(), state.outage.baseline()));
+        let mut state = self.shared.state.lock();
+        *self.shared.before_update.lock() = Some((state.contact.age(), state.outage.baseline()));
         let _reset = UpdateGuard(self);
         change(&mut state)
     }
@@ -532,7 +532,7 @@ impl CatalogCache {
     /// Records that contact with the servers was lost. From now on, the cached data is reported as
     /// increasingly stale.
     pub(super) fn record_disconnect(&self) {
-        let mut state = lock(&self.shared.state);
+        let mut state = self.shared.state.lock();
         if state.contact.is_connected() {
             state.contact.record_disconnect();
             state.track_outage();
@@ -556,7 +556,7 @@ impl CatalogCache {
 
     #[cfg(test)]
     pub(super) fn in_flight_count(&self) -> usize {
-        lock(&self.shared.in_flight).len()
+        self.shared.in_flight.lock().len()
     }
 
     pub(super) fn now(&self) -> Now {
@@ -584,7 +584,7 @@ struct InFlightFetchGuard<'a> {
 
 impl Drop for InFlightFetchGuard<'_> {
     fn drop(&mut self) {
-        let mut in_flight = lock(&self.cache.shared.in_flight);
+        let mut in_flight = self.cache.shared.in_flight.lock();
         // Take this caller's `Arc` so that it is dropped while the lock is held. Otherwise two
         // callers that are cancelled concurrently could each see the other's reference, and neither
         // would remove the entry.
@@ -605,7 +605,7 @@ struct UpdateGuard<'a>(&'a CatalogCache);
 
 impl Drop for UpdateGuard<'_> {
     fn drop(&mut self) {
-        *lock(&self.0.shared.before_update) = None;
+        *self.0.shared.before_update.lock() = None;
     }
 }
 

@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use lictor_base::model::number::Revision;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Excerpt, ExcerptKey};
 use lictor_state::cluster::ClusterIdentity;
@@ -35,13 +34,13 @@ impl CatalogCache {
     /// servers advertise none.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterIdentity> {
-        lock(&self.shared.state).cluster.clone()
+        self.shared.state.lock().cluster.clone()
     }
 
     /// Records the cluster that this agent belongs to. If the cluster ID has changed, marks all
     /// cached data as outdated and suspends updates while the agents register with the new cluster.
     pub fn set_cluster(&self, cluster: &ClusterIdentity) {
-        let mut state = lock(&self.shared.state);
+        let mut state = self.shared.state.lock();
         let before = state.cluster.replace(cluster.clone());
         if before.as_ref() == Some(cluster) {
             return;
@@ -70,7 +69,7 @@ impl CatalogCache {
             tracing::warn!(
                 "the leader's catalog is older than this agent's cache; replacing the cache"
             );
-            self.start_switch(&mut lock(&self.shared.state));
+            self.start_switch(&mut self.shared.state.lock());
         }
     }
 
@@ -92,7 +91,7 @@ impl CatalogCache {
     /// old cluster's data while agents register with the new one.
     #[must_use]
     pub fn is_switching_cluster(&self) -> bool {
-        lock(&self.shared.state).switch != ClusterSwitch::None
+        self.shared.state.lock().switch != ClusterSwitch::None
     }
 
     pub fn set_own_tokens(&self, tokens: OwnTokens) {
@@ -102,7 +101,7 @@ impl CatalogCache {
     /// Returns a message for the operator while the new cluster does not know this agent's tokens.
     #[must_use]
     pub fn restore_wait_warning(&self) -> Option<&'static str> {
-        (lock(&self.shared.state).switch == ClusterSwitch::AwaitingTokens)
+        (self.shared.state.lock().switch == ClusterSwitch::AwaitingTokens)
             .then_some(RESTORE_WAIT_WARNING)
     }
 
@@ -116,14 +115,14 @@ impl CatalogCache {
                 Some(false) if deadline.is_some_and(|deadline| deadline <= Instant::now()) => break,
                 Some(false) => {
                     deadline.get_or_insert_with(|| Instant::now() + RESTORE_WAIT_MAX);
-                    lock(&self.shared.state).switch = ClusterSwitch::AwaitingTokens;
+                    self.shared.state.lock().switch = ClusterSwitch::AwaitingTokens;
                     sleep(TOKEN_POLL_INTERVAL).await;
                 }
             }
         }
-        lock(&self.shared.state).switch = ClusterSwitch::Registering;
+        self.shared.state.lock().switch = ClusterSwitch::Registering;
         sleep(REGISTRATION_GRACE).await;
-        lock(&self.shared.state).switch = ClusterSwitch::None;
+        self.shared.state.lock().switch = ClusterSwitch::None;
     }
 
     /// Returns whether the servers know all of this agent's tokens, or `None` without a leader.

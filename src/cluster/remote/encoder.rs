@@ -2,15 +2,15 @@
 //! encoding.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use lictor_base::model::limits::{EXCERPT_INSTANCES_MAX, EXCERPTS_BYTES_MAX};
 use lictor_base::model::number::Revision;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::delta::LARGE_SERVICE_MIN;
 use lictor_state::catalog::state::ServiceEntry;
 use lictor_state::catalog::{Excerpt, ExcerptKey, View};
+use parking_lot::Mutex;
 
 use crate::remote::message::encode_message;
 use crate::remote::pack::{PackCache, PackKind};
@@ -43,12 +43,12 @@ impl ExcerptEncoder {
             return encode_or_refuse(Some(excerpt), revision);
         };
         let id = ([revision, known], key.clone());
-        if let Some(encoded) = lock(&self.shared).excerpts.get(&id) {
+        if let Some(encoded) = self.shared.lock().excerpts.get(&id) {
             return encoded.clone();
         }
         let excerpt = self.build(view, service, known).map(add_digest);
         let encoded = encode_or_refuse(excerpt, revision);
-        let SharedExcerpts { excerpts, bytes } = &mut *lock(&self.shared);
+        let SharedExcerpts { excerpts, bytes } = &mut *self.shared.lock();
         while (SHARED_BYTES_MAX < *bytes || SHARED_EXCERPTS_MAX <= excerpts.len())
             && let Some((_, oldest)) = excerpts.pop_first()
         {

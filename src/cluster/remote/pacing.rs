@@ -1,13 +1,12 @@
 //! Limits the work that a server does for its subscribers. Under load, each response is later and
 //! carries more changes.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use lictor_base::model::limits::{PREFETCH_PAGE_BYTES, PREFETCH_PAUSE_MAX};
 use lictor_base::supervise::Throttle;
-use lictor_base::util::lock::lock;
 use lictor_base::util::rate::TokenBucket;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -53,7 +52,7 @@ impl ResponsePacer {
     /// Returns whether prefetching must yield, because updates have recently waited to be built. After
     /// a mass change, each agent would otherwise download every service before the next one's turn.
     pub(super) fn is_overloaded(&self) -> bool {
-        lock(&self.updates.last_backlog_at).is_some_and(|it| it.elapsed() < OVERLOAD_MEMORY)
+        self.updates.last_backlog_at.lock().is_some_and(|it| it.elapsed() < OVERLOAD_MEMORY)
     }
 
     /// Counts a page of prefetched services, and returns the pause before the agent's next one.
@@ -88,7 +87,7 @@ impl BuildQueue {
         let queued_at = Instant::now();
         let _permit = if is_busy { self.head.acquire().await.ok() } else { None };
         if BACKLOG_MIN <= queued_at.elapsed() {
-            *lock(&self.last_backlog_at) = Some(Instant::now());
+            *self.last_backlog_at.lock() = Some(Instant::now());
         }
         if let Some(wait) = Some(self.charge(Duration::ZERO)).filter(|it| !it.is_zero()) {
             sleep(wait).await;

@@ -4,7 +4,7 @@
 //! delta instead of packing it again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use flate2::Compression;
@@ -12,11 +12,11 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::EXCERPT_INFLATED_BYTES_MAX;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::number::Revision;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::delta::InstanceDelta;
 use lictor_state::catalog::excerpt::NodeExcerpt;
 use lictor_state::catalog::state::ServiceEntry;
 use lictor_state::catalog::{Excerpt, View};
+use parking_lot::Mutex;
 
 use crate::remote::message::{decode_message, deflate, encode_message, inflate};
 
@@ -54,7 +54,7 @@ impl PackCache {
         }
         let key = (service.name.clone(), kind);
         let revision = view.service_revision(service.name.folded());
-        let cached = lock(&self.0).get(&key).cloned();
+        let cached = self.0.lock().get(&key).cloned();
         if let Some((packed_at, packed)) = cached {
             if packed_at == revision {
                 return Some((Some(packed?), None));
@@ -64,7 +64,7 @@ impl PackCache {
             }
         }
         let packed = kind.pack(service.instances_by_node(|_| true).collect());
-        let mut packs = lock(&self.0);
+        let mut packs = self.0.lock();
         if packs.insert(key, (revision, packed.clone())).is_none() && packs.len().is_power_of_two()
         {
             packs.retain(|(name, _), _| view.service(name.folded()).is_some());

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use lictor_base::model::config::dns::{AnswerFormat, SelectionPolicy};
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQuery;
-use lictor_base::util::lock::lock;
 use lictor_state::acl::DnsPermissions;
 use lictor_state::cluster::{RpcError, RpcMethod, RpcTransport};
 use serde::{Deserialize, Serialize};
@@ -107,11 +106,11 @@ impl CatalogCache {
         request: &ResolveRequest,
         timeout: Duration,
     ) -> Result<(Bytes, ReplyVersion), RemoteQueryError> {
-        let epoch = lock(&self.shared.state).epoch;
+        let epoch = self.shared.state.lock().epoch;
         let mut reply =
             self.shared.route.forward_dns_query(&*self.shared.transport, request, timeout).await?;
         let revision = take_revision(&mut reply);
-        let mut state = lock(&self.shared.state);
+        let mut state = self.shared.state.lock();
         if state.epoch == epoch
             && let Some(revision) = revision
         {

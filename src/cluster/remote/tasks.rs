@@ -6,7 +6,6 @@ use lictor_base::model::limits::SUBSCRIPTION_WAIT_MAX;
 use lictor_base::model::number::Revision;
 use lictor_base::supervise::spawn_blocking;
 use lictor_base::util::backoff::Backoff;
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::RpcError;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -130,7 +129,7 @@ impl CatalogCache {
     /// Builds a subscription request for all cached keys, and for the `pinned` keys that are
     /// subscribed to even if never queried.
     fn build_subscription_request(&self) -> SubscribeRequest {
-        let state = lock(&self.shared.state);
+        let state = self.shared.state.lock();
         let mut known = state.excerpts.base_revisions();
         let missing = state.pinned.iter();
         let missing = missing.filter(|key| state.excerpts.revision(key) == Revision(0));
@@ -159,7 +158,7 @@ impl CatalogCache {
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticker.tick().await;
-            lock(&self.shared.state).evict_idle_entries(self.now(), &self.shared);
+            self.shared.state.lock().evict_idle_entries(self.now(), &self.shared);
         }
     }
 
@@ -187,13 +186,13 @@ impl CatalogCache {
     /// Writes the pending changes to the cache file.
     async fn write_cache_file(&self) -> Result<(), String> {
         let Some(file) = self.shared.file.clone() else { return Ok(()) };
-        let needs_snapshot = lock(&file).needs_snapshot();
+        let needs_snapshot = file.lock().needs_snapshot();
         let now = self.now();
         let servers = self.shared.route.servers();
         let unwritten =
-            lock(&self.shared.state).take_pending_file_write(needs_snapshot, now, servers);
+            self.shared.state.lock().take_pending_file_write(needs_snapshot, now, servers);
         let written =
-            spawn_blocking(move || lock(&file).write_snapshot_or_log_entry(&unwritten)).await;
+            spawn_blocking(move || file.lock().write_snapshot_or_log_entry(&unwritten)).await;
         written.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use lictor_base::tls::PeerRestriction;
 use lictor_state::cluster::{
     RpcCall, RpcError, RpcFuture, RpcHandler, RpcMethod, RpcTransport as _,
 };
+use parking_lot::Mutex;
 use tokio::io::{DuplexStream, copy_bidirectional, duplex};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -146,17 +147,17 @@ impl RpcTestNetwork {
 
     fn set_link_status(&self, number: u8, status: LinkStatus) {
         let address = server_address(number);
-        self.dialer.0.lock().unwrap().links.entry(address).or_default().send_replace(status);
+        self.dialer.0.lock().links.entry(address).or_default().send_replace(status);
     }
 
     /// Returns the number of connection attempts so far.
     pub fn dial_count(&self) -> usize {
-        self.dialer.0.lock().unwrap().dial_count
+        self.dialer.0.lock().dial_count
     }
 
     /// Returns and clears the addresses passed to the disconnect callback, sorted.
     pub fn take_disconnects(&self) -> Vec<SocketAddr> {
-        let mut disconnects = std::mem::take(&mut self.dialer.0.lock().unwrap().disconnects);
+        let mut disconnects = std::mem::take(&mut self.dialer.0.lock().disconnects);
         disconnects.sort();
         disconnects
     }
@@ -166,17 +167,17 @@ impl MemoryDialer {
     /// Returns a listener that accepts future connections to `address`.
     pub fn listen(&self, address: SocketAddr) -> MemoryListener {
         let (sender, receiver) = mpsc::unbounded_channel();
-        self.0.lock().unwrap().listeners.insert(address, sender);
+        self.0.lock().listeners.insert(address, sender);
         MemoryListener(tokio::sync::Mutex::new(receiver))
     }
 
     pub fn set_dial_delay(&self, delay: Duration) {
-        self.0.lock().unwrap().delay = delay;
+        self.0.lock().delay = delay;
     }
 
     fn disconnect_callback(&self) -> DisconnectCallback {
         let dialer = self.clone();
-        Arc::new(move |address| dialer.0.lock().unwrap().disconnects.push(address))
+        Arc::new(move |address| dialer.0.lock().disconnects.push(address))
     }
 }
 
@@ -198,7 +199,7 @@ impl Dialer for MemoryDialer {
 
     async fn dial(&self, to: SocketAddr) -> io::Result<DuplexStream> {
         let (mut status, delay) = {
-            let mut state = self.0.lock().unwrap();
+            let mut state = self.0.lock();
             state.dial_count += 1;
             (state.links.entry(to).or_default().subscribe(), state.delay)
         };
@@ -206,7 +207,7 @@ impl Dialer for MemoryDialer {
         let _ = status.wait_for(|status| *status != LinkStatus::Cut).await;
         let (near, mut near_end) = duplex(64 * 1024);
         let (far, mut far_end) = duplex(64 * 1024);
-        let mut state = self.0.lock().unwrap();
+        let mut state = self.0.lock();
         let listener = state.listeners.get(&to).filter(|listener| listener.send(far).is_ok());
         if listener.is_none() {
             return Err(io::Error::new(io::ErrorKind::ConnectionRefused, "connection refused"));

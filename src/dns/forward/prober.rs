@@ -13,7 +13,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use hickory_proto::rr::{Name, RecordType};
 use lictor_base::util::backoff::Backoff;
-use lictor_base::util::lock::lock;
 use tokio::time::sleep;
 
 use crate::forward::exchange::exchange_with_recursor;
@@ -69,7 +68,7 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
         )
     });
     let Ok(sent_query) = sent_query else { return };
-    lock(&shared.probes).record_sent(nonce, recursor, shared.clock.now());
+    shared.probes.lock().record_sent(nonce, recursor, shared.clock.now());
     let result = exchange_with_recursor(
         &upstreams.sockets,
         recursor,
@@ -84,24 +83,24 @@ async fn probe_recursor(shared: &ForwarderInner, upstreams: &Upstreams, recursor
         Some(ReplyVerdict::Error(..) | ReplyVerdict::Nonsense) => ProbeOutcome::Error,
         Some(_) => ProbeOutcome::Resolved,
     };
-    lock(&upstreams.selector).update_health(recursor, |health| health.record_probe(outcome));
+    upstreams.selector.lock().update_health(recursor, |health| health.record_probe(outcome));
     let Some(verdict) = verdict else {
-        lock(&upstreams.selector).record_missed_probe(recursor);
-        let has_failures = lock(&upstreams.selector).has_failures(recursor);
+        upstreams.selector.lock().record_missed_probe(recursor);
+        let has_failures = upstreams.selector.lock().has_failures(recursor);
         if has_failures && is_responding(upstreams, recursor).await {
-            lock(&upstreams.selector).record_success(recursor);
+            upstreams.selector.lock().record_success(recursor);
         }
         return;
     };
-    if lock(&shared.probes).status(nonce) == ProbeStatus::Returned {
+    if shared.probes.lock().status(nonce) == ProbeStatus::Returned {
         return;
     }
     let is_understood = matches!(verdict, ReplyVerdict::Answer(_, CaseEcho::Exact));
-    if lock(&upstreams.selector).record_probe_response(recursor, is_understood) {
+    if upstreams.selector.lock().record_probe_response(recursor, is_understood) {
         upstreams.cache.record_recursor_recovery(shared.clock.now());
         tracing::info!(%recursor, "the recursor is responding again");
     }
-    if lock(&upstreams.selector).record_forwarding_loop_status(recursor, ForwardingPath::Onward) {
+    if upstreams.selector.lock().record_forwarding_loop_status(recursor, ForwardingPath::Onward) {
         tracing::info!(%recursor, "the recursor no longer forwards to this agent");
     }
 }
@@ -114,14 +113,14 @@ pub(in crate::forward) fn confirm_failure(
     recursor: SocketAddr,
 ) {
     shared.probe_trigger.notify_one();
-    if lock(&upstreams.selector).replace_suspicion(recursor, true) {
+    if upstreams.selector.lock().replace_suspicion(recursor, true) {
         return;
     }
     let forwarder = Arc::clone(shared);
     let upstreams = Arc::clone(upstreams);
     shared.spawn(async move {
         let is_responding = is_responding(&upstreams, recursor).await;
-        let mut selector = lock(&upstreams.selector);
+        let mut selector = upstreams.selector.lock();
         if selector.replace_suspicion(recursor, false) && !is_responding {
             selector.record_failure(recursor, forwarder.clock.now());
         }

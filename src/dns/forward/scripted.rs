@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, CNAME, SOA};
 use hickory_proto::rr::{Name, RData, Record};
 use hickory_proto::serialize::binary::BinEncodable;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinSet;
@@ -133,7 +133,9 @@ impl ScriptedRecursor {
 
     /// Returns the transport of each received query, separated by spaces.
     pub(in crate::forward) fn format_received_transports(&self) -> String {
-        let names: Vec<_> = lock(&self.received)
+        let names: Vec<_> = self
+            .received
+            .lock()
             .iter()
             .map(|received| transport_name(received.transport))
             .collect();
@@ -171,7 +173,7 @@ impl ScriptedAnswers {
                 return &[];
             }
             if let ProbeBehavior::LoopBack(forwarder) = &self.probe_behavior
-                && let Some(forwarder) = lock(forwarder).as_ref()
+                && let Some(forwarder) = forwarder.lock().as_ref()
             {
                 assert!(
                     forwarder.intercept_loop_probe(name),
@@ -182,8 +184,8 @@ impl ScriptedAnswers {
             return &[ScriptedAction::NxDomain];
         }
         let mut remaining =
-            lock(if received.transport == QueryTransport::Udp { &self.udp } else { &self.tcp });
-        lock(&self.received).push(received);
+            (if received.transport == QueryTransport::Udp { &self.udp } else { &self.tcp }).lock();
+        self.received.lock().push(received);
         if 1 < remaining.len() {
             remaining.pop_front().unwrap()
         } else {

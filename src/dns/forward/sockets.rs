@@ -5,10 +5,9 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 
 use lictor_base::platform::net::release_udp_port;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use socket2::{Domain, SockRef, Socket, Type};
 use tokio::net::UdpSocket;
 
@@ -21,7 +20,7 @@ impl SocketPool {
     /// Returns a socket that receives only from `recursor`.
     pub(in crate::forward) fn connect(&self, recursor: SocketAddr) -> io::Result<UdpSocket> {
         let domain = Domain::for_address(recursor);
-        let idle = lock(&self.0).pop();
+        let idle = self.0.lock().pop();
         let socket = match idle.filter(|it| it.0 == domain) {
             Some((_, socket)) => socket,
             None => {
@@ -36,7 +35,7 @@ impl SocketPool {
 
     /// Closes the idle sockets, of which a burst leaves many.
     pub(in crate::forward) fn close_idle(&self) {
-        lock(&self.0).clear();
+        self.0.lock().clear();
     }
 
     /// Takes back a socket that has just received a datagram. It is closed if it has another one,
@@ -45,7 +44,7 @@ impl SocketPool {
         if release_udp_port(&SockRef::from(&socket))
             && socket.try_recv(&mut [0]).is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock)
         {
-            lock(&self.0).push((Domain::for_address(recursor), socket));
+            self.0.lock().push((Domain::for_address(recursor), socket));
         }
     }
 }
@@ -75,6 +74,6 @@ mod tests {
             pool.recycle(address, socket);
         }
         assert!(35 < ports.len());
-        assert_eq!(lock(&pool.0).len(), usize::from(std::env::consts::OS == "linux"));
+        assert_eq!(pool.0.lock().len(), usize::from(std::env::consts::OS == "linux"));
     }
 }

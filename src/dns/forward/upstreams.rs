@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
@@ -11,7 +11,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::model::config::forward::ForwardConfig;
 use lictor_base::model::limits::FORWARD_TIME_MAX;
 use lictor_base::model::time::Now;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
@@ -96,25 +96,25 @@ impl Upstreams {
         next: &[SocketAddr],
         now: Now,
     ) -> Arc<ForwardCache> {
-        let current = lock(&self.selector).statuses(now);
+        let current = self.selector.lock().statuses(now);
         Arc::new(self.cache.to_expired(current.iter().all(|(it, _)| next.contains(it)), now))
     }
 
     /// Copies what probes have found out about the recursors that `previous` also has.
     pub(in crate::forward) fn with_probe_results_of(self, previous: &Self) -> Self {
-        lock(&self.selector).inherit_probe_results(&lock(&previous.selector));
+        self.selector.lock().inherit_probe_results(&previous.selector.lock());
         self
     }
 
     /// Returns whether any recursor is failing or unresolved, in which case probes should run more
     /// often.
     pub(in crate::forward) fn is_any_recursor_unhealthy(&self) -> bool {
-        self.hosts.values().any(Vec::is_empty) || lock(&self.selector).is_any_recursor_unhealthy()
+        self.hosts.values().any(Vec::is_empty) || self.selector.lock().is_any_recursor_unhealthy()
     }
 
     /// Returns whether a query with the same name and type is in flight, ignoring its flags.
     pub(in crate::forward) fn is_in_flight(&self, query: &UpstreamQuery) -> bool {
-        let in_flight = lock(&self.in_flight);
+        let in_flight = self.in_flight.lock();
         let mut query = query.clone();
         [(false, false), (false, true), (true, false), (true, true)].into_iter().any(|flags| {
             (query.dnssec_ok, query.checking_disabled) = flags;
@@ -123,7 +123,7 @@ impl Upstreams {
     }
 
     pub(in crate::forward) fn in_flight_count(&self) -> usize {
-        lock(&self.in_flight).len()
+        self.in_flight.lock().len()
     }
 }
 
@@ -146,7 +146,7 @@ pub(in crate::forward) fn join_or_start_fetch(
     upstreams: &Arc<Upstreams>,
     query: &UpstreamQuery,
 ) -> Result<PendingFetch, UpstreamError> {
-    let mut in_flight = lock(&upstreams.in_flight);
+    let mut in_flight = upstreams.in_flight.lock();
     if let Some(pending) = in_flight.get(query) {
         return Ok(pending.clone());
     }
@@ -196,7 +196,7 @@ async fn fetch_and_cache_answer(
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        lock(&self.upstreams.in_flight).remove(&self.query);
+        self.upstreams.in_flight.lock().remove(&self.query);
     }
 }
 
@@ -209,7 +209,7 @@ async fn query_recursors_in_order(
     let deadline = Instant::now() + FORWARD_TIME_MAX;
     let now = || shared.clock.now();
     let candidates =
-        lock(&upstreams.selector).candidates_in_query_order(now(), &mut lock(&shared.rng));
+        upstreams.selector.lock().candidates_in_query_order(now(), &mut shared.rng.lock());
     let mut failure = UpstreamError::Unreachable;
     let mut negative = None;
     // A recursor without a working upstream gets only a head start, which suffices for its own names.
@@ -253,7 +253,7 @@ async fn query_recursors_in_order(
         }
         return Ok((cap_ttls(negative, FALLBACK_NEGATIVE_TTL_SECS), Some(fallback)));
     }
-    if lock(&upstreams.selector).are_all_recursors_looping() {
+    if upstreams.selector.lock().are_all_recursors_looping() {
         Err(UpstreamError::Loop)
     } else {
         Err(failure)
@@ -279,7 +279,7 @@ async fn query_recursor(
                 return Err(UpstreamError::Unreachable);
             }
         };
-    let mut selector = lock(&upstreams.selector);
+    let mut selector = upstreams.selector.lock();
     match verdict {
         ReplyVerdict::Answer(answer, echo) => {
             if selector.record_success(candidate.address) {

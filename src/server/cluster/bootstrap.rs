@@ -11,20 +11,20 @@
 //! whether they have superseded it.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::cluster::member::{ClusterTag, Member, MemberStatus, MemberTags};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::GoDuration;
-use lictor_base::util::lock::lock;
 use lictor_cluster::leader::{
     BootstrapReadiness, MissingCluster, alive_servers, check_bootstrap_readiness, is_foreign_server,
 };
 use lictor_cluster::raft::RaftNode;
 use lictor_config::{Config, SeedAddress};
 use lictor_state::cluster::{Proposer as _, RaftPeer};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::pool::PoolHandle;
@@ -105,7 +105,7 @@ impl BootstrapCoordinator {
             let next_step = "free disk space, or repair the disk and restart the agent";
             return Some(AgentProblem::warning("disk", &error.to_string(), next_step));
         }
-        let (reason, _) = lock(&self.state).waiting.clone()?;
+        let (reason, _) = self.state.lock().waiting.clone()?;
         let effect = match self.raft.cluster_id() {
             None => "This server does not bootstrap",
             Some(_) => "Client agents do not use this server",
@@ -158,7 +158,7 @@ impl BootstrapCoordinator {
     async fn publish_superseded_state(&self) {
         let tag = server_cluster_tag(&self.raft);
         let is_superseded = tag == ClusterTag::Superseded;
-        if std::mem::replace(&mut lock(&self.state).is_superseded, is_superseded) != is_superseded {
+        if std::mem::replace(&mut self.state.lock().is_superseded, is_superseded) != is_superseded {
             self.responder.set_duplicate_cluster(is_superseded);
             self.pool.set_tags([(ClusterTag::KEY, tag.to_tag_value())]).await;
         }
@@ -177,13 +177,13 @@ impl BootstrapCoordinator {
             return result.map_err(|error| error.to_string());
         }
         let cluster_id = self.raft.cluster_id();
-        let waiting = lock(&self.state).waiting.take();
+        let waiting = self.state.lock().waiting.take();
         let (reason, _) = waiting.ok_or("this server is not waiting for an earlier cluster")?;
         tracing::warn!(reason, "starting over without the data of the earlier cluster");
-        lock(&self.state).is_starting_over = cluster_id.is_none();
+        self.state.lock().is_starting_over = cluster_id.is_none();
         let missing = MissingCluster::find_among_members(cluster_id, &self.pool.members())
             .unwrap_or_default();
-        lock(&self.state).abandoned.extend(&missing.ids);
+        self.state.lock().abandoned.extend(&missing.ids);
         for server in &missing.failed_servers {
             self.pool.force_leave(server, false).await?;
         }
@@ -199,7 +199,7 @@ impl BootstrapCoordinator {
     async fn advertise_cluster_gossip_tags(&self) {
         loop {
             let cluster_id = self.raft.cluster_id();
-            let is_starting_over = cluster_id.is_none() && lock(&self.state).is_starting_over;
+            let is_starting_over = cluster_id.is_none() && self.state.lock().is_starting_over;
             let cluster = server_cluster_tag(&self.raft).to_tag_value();
             let tags = [
                 (ClusterTag::KEY, cluster),
@@ -255,7 +255,7 @@ impl BootstrapCoordinator {
     /// Marks the failed servers of the abandoned clusters as left. Returns the members that belong
     /// to none of those clusters.
     async fn remove_abandoned_servers(&self) -> Vec<Member> {
-        let mut abandoned = lock(&self.state).abandoned.clone();
+        let mut abandoned = self.state.lock().abandoned.clone();
         // An empty server joins a cluster that returns after all.
         abandoned.retain(|id| Some(*id) != self.raft.cluster_id());
         let tags: Vec<_> = abandoned.into_iter().map(ClusterTag::Id).collect();
@@ -277,7 +277,7 @@ impl BootstrapCoordinator {
     /// Records why this server is waiting for the servers of an earlier cluster to come back, and
     /// returns the time waited so far. A `reason` of `None` ends the wait.
     fn record_wait_for_earlier_cluster(&self, reason: Option<String>) -> Option<Duration> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let since = state.waiting.take().map_or_else(Instant::now, |(_, since)| since);
         state.waiting = Some((reason?, since));
         Some(since.elapsed())
@@ -337,7 +337,7 @@ impl BootstrapCoordinator {
         let members = self.pool.members();
         let requests_start_over =
             |it: &Member| it.status == MemberStatus::Alive && it.tags.is_starting_over();
-        if lock(&self.state).is_starting_over || members.iter().any(requests_start_over) {
+        if self.state.lock().is_starting_over || members.iter().any(requests_start_over) {
             return None;
         }
         if let Some(missing) = MissingCluster::find_among_members(None, &members) {

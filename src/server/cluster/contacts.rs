@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::limits::{MEMBERS_MAX, SUBSCRIPTION_WAIT_MAX};
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -28,7 +28,7 @@ struct Contact {
 impl AgentContacts {
     /// Records a call, and returns the signal that ends the wait of the caller's subscription.
     pub(super) fn record_call(&self, caller: SocketAddr) -> Arc<Notify> {
-        let mut contacts = lock(&self.0);
+        let mut contacts = self.0.lock();
         let called_at = Instant::now();
         if let Some(contact) = contacts.get_mut(&caller) {
             contact.called_at = called_at;
@@ -46,7 +46,7 @@ impl AgentContacts {
 
     /// Returns the ages of the latest calls from `callers`, and prompts each to call again.
     pub(crate) fn query_and_prompt(&self, callers: &[SocketAddr]) -> ContactAges {
-        let contacts = lock(&self.0);
+        let contacts = self.0.lock();
         let query = |caller: &SocketAddr| {
             let contact = contacts.get(caller)?;
             contact.prompt.notify_waiters();

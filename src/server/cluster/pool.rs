@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -17,12 +17,12 @@ use lictor_base::model::cluster::member::{
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::supervise::TaskGroup;
-use lictor_base::util::lock::lock;
 use lictor_cluster::gossip::{
     BlockedUdp, CallbackOutcome, GossipError, GossipPool, GossipTiming, MemberFile, PoolOptions,
     PoolSockets,
 };
 use lictor_config::{Config, LOOPBACK_REMEDY, SeedAddress};
+use parking_lot::Mutex;
 use tokio::net::UdpSocket;
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
@@ -260,13 +260,13 @@ impl PoolHandle {
     /// Records the result of an attempt to join the `retry_join` addresses, for
     /// [`Self::join_error`].
     pub(super) fn set_join_error(&self, error: Option<JoinError>) {
-        *lock(&self.join_error) = error;
+        *self.join_error.lock() = error;
         self.needs_diagnosis.notify_one();
     }
 
     /// Returns why the latest attempt to join the `retry_join` addresses failed.
     pub(super) fn join_error(&self) -> Option<JoinError> {
-        lock(&self.join_error).clone()
+        self.join_error.lock().clone()
     }
 
     /// Returns the `retry_join` hosts whose gossip key has prevented the latest attempt to join.
@@ -276,13 +276,13 @@ impl PoolHandle {
 
     /// Records why the servers refuse this machine's key. Returns whether that has changed.
     pub(crate) fn set_rejection(&self, rejection: Option<MachineRejection>) -> bool {
-        let previous = std::mem::replace(&mut *lock(&self.rejection), rejection);
+        let previous = std::mem::replace(&mut *self.rejection.lock(), rejection);
         self.needs_diagnosis.notify_one();
         previous != rejection
     }
 
     pub(crate) fn rejection(&self) -> Option<MachineRejection> {
-        *lock(&self.rejection)
+        *self.rejection.lock()
     }
 
     /// Joins the seed addresses that do not belong to a live member of the pool. `known` collects

@@ -1,4 +1,4 @@
-//! Collects diagnostics that are not part of the catalog: the history of recent changes, the audit
+//! Collects diagnostics that are not part of the catalog: the recent changes, the audit
 //! log, the agents' problems, the consumers of services, and the ACL rules that tokens would need if
 //! the default policy were `deny`.
 //!
@@ -70,7 +70,7 @@ pub(crate) struct ClusterDiagnostics {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum DiagnosticsRequest {
-    /// Requests the history of recent changes. The server checks no token, because the calling
+    /// Requests the recent changes. The server checks no token, because the calling
     /// agent checks the token of its own API client.
     #[serde(rename = "history")]
     RecentChanges,

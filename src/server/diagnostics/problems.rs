@@ -5,7 +5,7 @@
 //! any of which may be the problem, and causes no traffic while nothing changes.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
@@ -14,9 +14,9 @@ use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport};
 use lictor_base::problems::{ProblemList, ProblemSource};
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::address::describe_lost_member;
@@ -61,7 +61,7 @@ impl ProblemExchange {
     pub(crate) fn reports(&self) -> Vec<AgentReport> {
         let own = Arc::new(self.own.to_report());
         let mut reports = vec![AgentReport { node: self.node.clone(), report: own }];
-        let fetched = lock(&self.fetched);
+        let fetched = self.fetched.lock();
         let has_lost_address =
             |it: &Member| it.tags.has_lost_address() && it.status != MemberStatus::Left;
         for member in self.members.members().iter().skip(1) {
@@ -153,7 +153,7 @@ impl ProblemExchange {
             }
             let fetch = |member: Member| async move {
                 let report = timeout(FETCH_TIMEOUT, self.members.fetch_problems(&member)).await;
-                let mut fetched = lock(&self.fetched);
+                let mut fetched = self.fetched.lock();
                 match report.ok().flatten() {
                     Some(report) => fetched.insert(member.name, Arc::new(report)),
                     None => fetched.remove(&member.name),
@@ -169,7 +169,7 @@ impl ProblemExchange {
 
     /// Forgets the reports that no longer apply, and returns the members whose report is needed.
     fn find_outdated_reports(&self, members: &[Member]) -> Vec<Member> {
-        let mut fetched = lock(&self.fetched);
+        let mut fetched = self.fetched.lock();
         let mut previous = std::mem::take(&mut *fetched);
         let mut outdated = Vec::new();
         for member in members.iter().filter(|it| has_report(it) && self.is_other_live_member(it)) {

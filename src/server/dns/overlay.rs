@@ -5,14 +5,13 @@
 //! catalog, so that a query could miss the service that it has just fetched.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lictor_agent::{Agent, LocalView};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::supervise::catch_panic;
-use lictor_base::util::lock::lock;
 use lictor_cluster::remote::CatalogCache;
 use lictor_state::acl::TokenResolver;
 use lictor_state::catalog::apply::{OutageBaseline, overlay_node_health, overlay_own_commands};
@@ -20,6 +19,7 @@ use lictor_state::catalog::authorize::WriteAuthorizer;
 use lictor_state::catalog::command::{NodeAttributes, Registration};
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::Proposer;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::clock;
@@ -109,13 +109,13 @@ impl DnsOverlay {
 
     fn stop_using_local_view(&self) {
         self.is_unsynced.store(false, Ordering::Release);
-        lock(&self.latest).built = None;
+        self.latest.lock().built = None;
     }
 
     /// Returns the overlay for `inputs`, which is built only if they have changed.
     #[cold]
     pub(super) fn view(&self, inputs: OverlayInputs) -> Arc<View> {
-        let mut latest = lock(&self.latest);
+        let mut latest = self.latest.lock();
         if let Some((previous, view)) =
             latest.built.as_mut().filter(|(it, _)| it.is_same_as(&inputs))
         {

@@ -6,13 +6,13 @@
 
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use lictor_base::model::limits::{DNS_CNAME_CHAIN_MAX, DNS_QUERIES_WAITING_MAX};
 use lictor_base::supervise::catch_panic_async;
-use lictor_base::util::lock::lock;
 use lictor_dns::responder::upstream::PendingLookup;
 use lictor_dns::responder::{DnsTransport, DnsWorker, IncomingQuery, QueryDisposition};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::dns::caller::DnsCaller;
@@ -124,7 +124,7 @@ impl PendingResolver {
         results: &FetchResults,
     ) -> Result<Option<Vec<u8>>, Vec<PendingLookup>> {
         let responder = &*self.responder;
-        let (worker, metrics) = &mut *lock(&self.state);
+        let (worker, metrics) = &mut *self.state.lock();
         let upstream = responder.fetcher.results_as_upstream_source(results, Some(caller));
         let snapshot = responder.snapshot_for_caller(caller);
         let mut reply = Vec::new();

@@ -5,8 +5,8 @@
 //! the limits and the logging.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -19,10 +19,10 @@ use lictor_base::model::report::audit::{
 use lictor_base::model::zone_update::ZoneUpdate;
 use lictor_base::supervise::repeats::RepeatSuppressor;
 use lictor_base::supervise::{RateWindow, spawn_blocking};
-use lictor_base::util::lock::lock;
 use lictor_dns::responder::IncomingQuery;
 use lictor_dns::responder::primary::{self, PrimaryError, PrimaryTask, ReplyBuilder, ZoneTransfer};
 use lictor_dns::responder::upstream::NoUpstream;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::clock;
@@ -97,7 +97,7 @@ impl DnsPrimary {
 
     /// Logs a warning about a client or secondary, suppressing frequent repeats.
     pub(super) fn warn_rate_limited(&self, client: IpAddr, message: &str, cause: &str) {
-        let mut logged = lock(&self.logged);
+        let mut logged = self.logged.lock();
         let now = clock::now();
         if logged.next_deadline().is_some_and(|due| due <= now) {
             let count: u32 = logged

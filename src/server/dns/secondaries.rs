@@ -16,7 +16,6 @@ use lictor_base::model::address::wildcard_bind_address;
 use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::limits::NOTIFY_INTERVAL;
 use lictor_base::model::principal::Principal;
-use lictor_base::util::lock::lock;
 use lictor_dns::responder::primary::{build_notify, zone_serial};
 use lictor_dns::responder::upstream::NoUpstream;
 use lictor_state::acl::Authorizer;
@@ -64,14 +63,14 @@ impl SecondaryNotifier {
         let mut digests = [0; 2];
         let mut imports = BTreeSet::new();
         // Treat all zones as changed at first, because the task may be restarting after a panic.
-        lock(&self.responder.zones.changes).is_rebuilt = true;
+        self.responder.zones.changes.lock().is_rebuilt = true;
         loop {
             while self.responder.config.load().primary.is_empty() {
                 self.responder.reconfigured.notified().await;
             }
             // Visit all zones only if the configuration or the set of zones may have changed.
             // Otherwise visit only the updated zones.
-            let changes = std::mem::take(&mut *lock(&self.responder.zones.changes));
+            let changes = std::mem::take(&mut *self.responder.zones.changes.lock());
             if changes.is_rebuilt {
                 schedule.load_secondaries_from_config(&self.responder.config.load());
                 digests = self.hash_dns_settings();

@@ -4,10 +4,10 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use lictor_base::model::limits::{DNS_TCP_WRITE_TIMEOUT, TRANSFERS_MAX, TRANSFERS_PER_CLIENT_MAX};
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -40,7 +40,7 @@ impl TransferLimiter {
     }
 
     fn client_semaphore(&self, client: IpAddr) -> Arc<Semaphore> {
-        let mut by_client = lock(&self.by_client);
+        let mut by_client = self.by_client.lock();
         by_client.retain(|_, per_client| 0 < per_client.strong_count());
         by_client.get(&client).and_then(Weak::upgrade).unwrap_or_else(|| {
             let per_client = Arc::new(Semaphore::new(TRANSFERS_PER_CLIENT_MAX));
@@ -66,6 +66,6 @@ mod tests {
         }
         permits.clear();
         assert!(limiter.acquire([192, 0, 2, 1].into()).await.is_some());
-        assert_eq!(lock(&limiter.by_client).len(), 1);
+        assert_eq!(limiter.by_client.lock().len(), 1);
     }
 }

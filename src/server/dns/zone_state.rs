@@ -2,16 +2,16 @@
 //! answers from.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use lictor_base::supervise::spawn_blocking;
-use lictor_base::util::lock::lock;
 use lictor_dns::responder::ResponderConfig;
 use lictor_dns::responder::primary::{ServedZones, ServedZonesChange};
 use lictor_dns::zone::{StaticZone, ZoneSet};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::publish::ViewReader;
+use parking_lot::Mutex;
 
 pub(crate) struct ZoneState {
     reader: ViewReader,
@@ -56,7 +56,7 @@ impl ZoneState {
     /// Updates the zones that queries are answered from with the catalog's current dynamic zones.
     /// If `files` is given, it replaces the zones loaded from zone files.
     pub(super) fn rebuild(&self, files: Option<ZoneSet>) {
-        let mut served = lock(&self.served);
+        let mut served = self.served.lock();
         let config = self.config.load_full();
         if let Some(files) = files {
             served.set_file_backed_zones(&files);
@@ -76,7 +76,7 @@ impl ZoneState {
             return;
         }
         self.published.store(Arc::new(served.zones().clone()));
-        let mut changes = lock(&self.changes);
+        let mut changes = self.changes.lock();
         match change {
             ServedZonesChange::Rebuilt => changes.is_rebuilt = true,
             ServedZonesChange::Updated(apexes) => changes.updated.extend(apexes),

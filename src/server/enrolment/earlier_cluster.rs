@@ -8,7 +8,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -16,12 +16,12 @@ use lictor_base::accept::find_among_connections;
 use lictor_base::durable;
 use lictor_base::model::name::NodeName;
 use lictor_base::network::TcpConnection;
-use lictor_base::util::lock::lock;
 use lictor_base::util::terminal::quote_for_shell;
 use lictor_cluster::gossip::PoolSockets;
 use lictor_config::{Config, SeedAddress};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::publish::ViewReader;
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::sleep;
 
@@ -101,18 +101,18 @@ impl DuplicateGuard {
         let reader = reader.clone();
         let responder = Arc::clone(responder);
         let guard = Self { node, data_dir, reader, responder, state: Mutex::new(state) };
-        guard.announce_if_duplicate(&lock(&guard.state));
+        guard.announce_if_duplicate(&guard.state.lock());
         Arc::new(guard)
     }
 
     /// Returns a message for the operator while this cluster is a duplicate.
     pub(crate) fn warning(&self) -> Option<String> {
-        self.describe(&lock(&self.state))
+        self.describe(&self.state.lock())
     }
 
     /// Keeps this cluster for good. Returns whether it was a duplicate.
     pub(crate) fn keep_cluster(&self) -> io::Result<bool> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if !matches!(*state, GuardState::Duplicate(_)) {
             return Ok(false);
         }
@@ -149,7 +149,7 @@ impl DuplicateGuard {
         let is_new = pki
             .machine(&self.node)
             .is_some_and(|own| now.since(own.enrolled).max(own.enrolled.since(now)) < NEW_AGE_MAX);
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if has_others {
             self.disable(&mut state);
         } else if is_new

@@ -90,7 +90,7 @@ async fn malformed_requests_are_refused() {
 #[tokio::test]
 async fn unknown_join_token_is_refused_without_a_raft_write() {
     let server = IssuerHarness::new().await;
-    let count_proposals = || server.api.principals.lock().unwrap().len();
+    let count_proposals = || server.api.principals.lock().len();
     let before = count_proposals();
     for (node_id, reason) in [
         ("876bacbc-fc10-d865-ab0c-9d369d5ce926", EnrolmentError::UnknownToken.to_string()),

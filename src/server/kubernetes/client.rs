@@ -3,7 +3,6 @@
 use std::error::Error;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use lictor_base::http_client::{self, BodyError, BodyReader, ProxyUse};
@@ -13,9 +12,9 @@ use lictor_base::network::Network;
 use lictor_base::supervise::process::block_in_place;
 use lictor_base::tls::{TrustRoots, client_config};
 use lictor_base::util::error_chain::root_cause_message;
-use lictor_base::util::lock::lock;
 use lictor_base::util::text::decode_lossy;
 use lictor_config::KubernetesConfig;
+use parking_lot::Mutex;
 use reqwest::{Client, Url};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -195,7 +194,7 @@ impl<'a> KubeClient<'a> {
         url.set_path(&format!("{}{}", url.path(), resource.path()));
         url.query_pairs_mut().extend_pairs(query);
         let response = match self.network {
-            Network::System => self.send(url).await.inspect_err(|_| *lock(&self.http) = None)?,
+            Network::System => self.send(url).await.inspect_err(|_| *self.http.lock() = None)?,
             Network::Simulated(network) => {
                 let response = network.fetch(url).await;
                 response.map_err(|error| KubeError::Unreachable(error.to_string()))?
@@ -216,9 +215,9 @@ impl<'a> KubeClient<'a> {
     }
 
     async fn send(&self, url: Url) -> Result<reqwest::Response, KubeError> {
-        let cached = lock(&self.http).clone();
+        let cached = self.http.lock().clone();
         let http = cached.map_or_else(|| block_in_place(|| build_client(self.config)), Ok)?;
-        let mut request = lock(&self.http).insert(http).get(url);
+        let mut request = self.http.lock().insert(http).get(url);
         // The kubelet replaces a pod's token before it expires.
         if let Some(path) = &self.config.token_file {
             let token = block_in_place(|| read_text(path))?;

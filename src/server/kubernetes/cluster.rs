@@ -11,7 +11,6 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::recent_changes::ChangeSource;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::process::block_in_place;
-use lictor_base::util::lock::lock;
 use lictor_config::KubernetesConfig;
 use lictor_state::acl::TokenWatch;
 use lictor_state::catalog::command::{NodeAttributes, Registration, Transaction};
@@ -99,7 +98,7 @@ impl<'a> ClusterSync<'a> {
             _ = timeout(TIMER_INTERVAL, receiver.recv_many(&mut events, EVENTS_QUEUED_MAX)).await;
             for event in events {
                 if let ClusterEvent::Restored = event {
-                    lock(versions).clear();
+                    versions.lock().clear();
                 }
                 if !self.machine.handle(event, self.now()) {
                     return;

@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all, try_join};
 use lictor_base::util::backoff::Backoff;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -151,7 +150,7 @@ impl ClusterFeed<'_> {
 
     /// Returns the resource's highest version, including `version` if that is a number.
     fn observe(&self, resource: Resource, version: &str) -> u64 {
-        let mut versions = lock(self.versions);
+        let mut versions = self.versions.lock();
         let highest = versions.entry(resource).or_default();
         *highest = version.parse().unwrap_or(0).max(*highest);
         *highest

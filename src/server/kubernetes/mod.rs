@@ -21,15 +21,15 @@ mod plan;
 mod targets;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::ProblemSource;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::reply::Topic;
+use parking_lot::Mutex;
 
 use self::cluster::ClusterSync;
 use crate::cluster::ClusterService;
@@ -60,7 +60,7 @@ impl LeaderTask for KubernetesSync {
     }
 
     fn clean_up(&self) {
-        lock(&self.reported).clear();
+        self.reported.lock().clear();
         self.access.problems.set(ProblemSource::Kubernetes, []);
     }
 }
@@ -105,7 +105,7 @@ impl KubernetesSync {
     }
 
     fn report(&self, cluster: Option<&NodeName>, problems: Vec<AgentProblem>) {
-        let mut reported = lock(&self.reported);
+        let mut reported = self.reported.lock();
         reported.insert(cluster.cloned(), problems);
         self.access.problems.set(ProblemSource::Kubernetes, reported.values().flatten().cloned());
     }

@@ -1,14 +1,13 @@
 //! Runs autopilot on the leader: adds, promotes and removes Raft peers as the gossip pool's members
 //! change.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::principal::Principal;
-use lictor_base::util::lock::lock;
 use lictor_cluster::leader::{AutopilotPlanner, admitted_members};
 use lictor_state::cluster::{PeerChange, Proposer};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::clock;
@@ -54,11 +53,11 @@ impl AutopilotRunner {
         let cluster = term.raft.cluster_status();
         let able = cluster.sound_voters().filter(|it| !it.is_disk_full);
         let successor = able.max_by_key(|it| it.last_log);
-        let is_due = lock(&self.last_step_down).is_none_or(|at| STEP_DOWN_INTERVAL <= at.elapsed());
+        let is_due = self.last_step_down.lock().is_none_or(|at| STEP_DOWN_INTERVAL <= at.elapsed());
         if successor.is_none() || !is_due || term.raft.has_free_space() {
             return;
         }
-        *lock(&self.last_step_down) = Some(Instant::now());
+        *self.last_step_down.lock() = Some(Instant::now());
         tracing::warn!("this server's disk is full; transferring leadership to another server");
         let transfer = PeerChange::Lead(successor.map(|it| it.id));
         let transferred = term.raft.change_raft_peers(&Principal::Agent, transfer).await;

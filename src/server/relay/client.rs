@@ -4,7 +4,7 @@
 //! hyper's client adds two more tasks, which also wakes a second thread for each request.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use lictor_api::relay::RelayBody;
 use lictor_api::response::guarded_body::hold_guard_until_sent;
 use lictor_base::accept::ByteStream;
 use lictor_base::model::limits::{RELAY_STREAM_WINDOW_BYTES, RELAYED_REQUESTS_MAX};
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::io::InspectReader;
@@ -65,7 +65,7 @@ impl RelayConnection {
         let updated = Arc::clone(&activity);
         let watched = Arc::clone(&activity);
         let stream =
-            InspectReader::new(stream, move |_| *lock(&updated.last_read) = Instant::now());
+            InspectReader::new(stream, move |_| *updated.last_read.lock() = Instant::now());
         let (sender, mut connection) = Builder::new()
             .enable_push(false)
             // Allow the full number of concurrent requests from the start. The server's SETTINGS
@@ -113,7 +113,7 @@ impl Activity {
     /// Pings a server that is silent while requests are pending.
     async fn wait_for_unanswered_ping(&self, mut pings: PingPong) {
         loop {
-            let due = *lock(&self.last_read) + KEEPALIVE_INTERVAL;
+            let due = *self.last_read.lock() + KEEPALIVE_INTERVAL;
             if Instant::now() < due {
                 sleep_until(due).await;
             } else if self.permits.available_permits() == STREAMS_MAX {

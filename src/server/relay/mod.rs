@@ -27,11 +27,11 @@ mod handler;
 
 mod shared_stream;
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use hyper::rt::Executor;
 use lictor_base::supervise::in_current_sim_process;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 pub(crate) use self::forward::ServerRelay;
@@ -53,7 +53,7 @@ impl ConnectionTasks {
     }
 
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let mut tasks = lock(&self.0);
+        let mut tasks = self.0.lock();
         while tasks.try_join_next().is_some() {}
         tasks.spawn(in_current_sim_process(task));
     }

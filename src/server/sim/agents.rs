@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::ops::Deref;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use fastrand::Rng;
-use lictor_base::util::lock::lock;
 use lictor_cluster::remote::{CatalogCache, ServerRoute};
 use lictor_state::cluster::Proposer;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::sim::process::{AgentHandle, AgentProcess, Machine, ProcessControl};
@@ -71,12 +71,12 @@ impl SimAgents {
     }
 
     pub(super) fn ip(&self, number: u8) -> IpAddr {
-        lock(&self.state).ip(number)
+        self.state.lock().ip(number)
     }
 
     /// Returns the agent, or `None` if it is not running.
     pub(super) fn agent(&self, number: u8) -> Option<SimAgent> {
-        let handle = lock(&self.state).processes.get(&number)?.handle()?;
+        let handle = self.state.lock().processes.get(&number)?.handle()?;
         let (cache, route) = handle.agent.remote_catalog()?;
         let cache = cache.clone();
         let route = route.clone();
@@ -86,12 +86,12 @@ impl SimAgents {
 
     /// Returns the agent's process, unless it has ended.
     pub(super) fn process(&self, number: u8) -> Option<Arc<ProcessControl>> {
-        lock(&self.state).process(number)
+        self.state.lock().process(number)
     }
 
     /// Starts an agent from its existing data directory. Returns `None` if it is already running.
     pub(super) fn start(&self, number: u8) -> Option<Arc<ProcessControl>> {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         if state.process(number).is_some() {
             return None;
         }
@@ -111,20 +111,20 @@ impl SimAgents {
 
     /// Kills an agent immediately, if it is running.
     pub(super) fn kill(&self, number: u8) {
-        let process = lock(&self.state).processes.remove(&number);
+        let process = self.state.lock().processes.remove(&number);
         process.inspect(|process| process.control().kill());
     }
 
     /// Erases a stopped agent's data directory. Does nothing if it is running.
     pub(super) fn wipe_disk(&self, number: u8) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.process(number).is_none() {
             *state.wipes.entry(number).or_default() += 1;
         }
     }
 
     pub(super) fn assign_new_ip(&self, number: u8) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         self.servers.net.remove_host(state.ip(number));
         *state.subnets.entry(number).or_default() += 1;
         state.process(number).inspect(|it| it.machine.host.change_address(state.ip(number)));

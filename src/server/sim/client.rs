@@ -2,17 +2,17 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::Principal;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, Reply, View};
 use lictor_state::cluster::{ProposeError, Proposer as _, ReadConsistency};
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -90,18 +90,18 @@ impl HistoryRecorder {
     }
 
     pub(super) fn now(&self) -> HistoryTimestamp {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.event_count += 1;
         HistoryTimestamp { sequence: state.event_count, time: self.started.elapsed() }
     }
 
     pub(super) fn take_operations(&self) -> Vec<ClientOperation> {
-        std::mem::take(&mut lock(&self.state).operations)
+        std::mem::take(&mut self.state.lock().operations)
     }
 
     /// Returns all keys that a client may have written.
     pub(super) fn keys(&self) -> Vec<u32> {
-        let unique_keys = lock(&self.state).unique_keys;
+        let unique_keys = self.state.lock().unique_keys;
         (0..SHARED_KEYS).chain(SHARED_KEYS..SHARED_KEYS + unique_keys).collect()
     }
 }
@@ -132,7 +132,7 @@ impl KvClient {
     }
 
     fn choose_key(&mut self, kind: KvRequestKind) -> u32 {
-        let mut state = lock(&self.recorder.state);
+        let mut state = self.recorder.state.lock();
         if kind == KvRequestKind::Put {
             state.unique_keys += 1;
             return SHARED_KEYS + state.unique_keys - 1;
@@ -153,7 +153,7 @@ impl KvClient {
     ) -> bool {
         let Some(server) = self.servers.server(number) else { return false };
         let value = {
-            let mut state = lock(&self.recorder.state);
+            let mut state = self.recorder.state.lock();
             state.value_count += 1;
             state.value_count
         };
@@ -185,7 +185,7 @@ impl KvClient {
             value,
             result,
         };
-        lock(&self.recorder.state).operations.push(operation);
+        self.recorder.state.lock().operations.push(operation);
         matches!(result, OperationResult::Written(_) | OperationResult::Read { .. })
     }
 }

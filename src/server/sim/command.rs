@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
 use std::ops::Range;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{available_parallelism, scope};
 use std::time::Duration;
@@ -14,7 +13,7 @@ use lictor_base::fixture::scaled;
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::catch_panic;
 use lictor_base::supervise::process::{SIM_START_TIME, SimProcess};
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::Writer;
@@ -198,7 +197,7 @@ fn run_seeds(seeds: Range<u64>, on_failure: OnFailure) -> Result<String, String>
     // Progress output is only informational, so write errors are ignored.
     let print_progress = |text: String| drop(std::io::stderr().write_all(text.as_bytes()));
     let work = || {
-        while on_failure == OnFailure::Continue || lock(&failures).is_empty() {
+        while on_failure == OnFailure::Continue || failures.lock().is_empty() {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seeds.end <= seed {
                 return;
@@ -207,9 +206,9 @@ fn run_seeds(seeds: Range<u64>, on_failure: OnFailure) -> Result<String, String>
             let report = run_catching_panics(&script);
             if let Some(violation) = report.violations.first() {
                 print_progress(format!("seed {seed}: {violation}\n"));
-                lock(&failures).insert(seed, report.violations.join("\n"));
+                failures.lock().insert(seed, report.violations.join("\n"));
             }
-            let mut totals = lock(&totals);
+            let mut totals = totals.lock();
             totals.add(&script, &report);
             if totals.runs % PROGRESS_EVERY == 0 {
                 print_progress(totals.summary(started.elapsed()));
@@ -221,13 +220,13 @@ fn run_seeds(seeds: Range<u64>, on_failure: OnFailure) -> Result<String, String>
             threads.spawn(work);
         }
     });
-    let totals = lock(&totals);
+    let totals = totals.lock();
     let has_checked_ok = totals.runs < RUNS_WITH_OK_VERDICT || totals.ok_verdicts > 0;
     let totals = totals.summary(started.elapsed());
     if !has_checked_ok {
         return Err(format!("{totals}\nno run has checked a verdict of OK\n"));
     }
-    let failures = lock(&failures);
+    let failures = failures.lock();
     let Some((seed, violations)) = failures.first_key_value() else { return Ok(totals) };
     let details = match on_failure {
         OnFailure::Shrink => describe_shrunk_script(&generate_script(*seed)),

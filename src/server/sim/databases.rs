@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -17,9 +17,9 @@ use lictor_base::model::cause::CheckCause;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use lictor_state::catalog::state::Instance;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -117,8 +117,8 @@ impl DatabaseWorkload {
     pub(super) async fn find_violations(&self) -> Vec<String> {
         let mut violations = Vec::new();
         for database in &self.databases {
-            let replaced = lock(&database.history).replaced.clone();
-            let mut found = std::mem::take(&mut lock(&database.history).violations);
+            let replaced = database.history.lock().replaced.clone();
+            let mut found = std::mem::take(&mut database.history.lock().violations);
             for agent in database.machines.iter().filter_map(|it| database.hosts.handle(*it)) {
                 let answer = resolve_addresses(&agent, database.name).await.unwrap_or_default();
                 if (1..=3).any(|it| {
@@ -150,7 +150,7 @@ impl Database {
                 continue;
             }
             let choice = rng.u8(..if self.is_reliable { 3 } else { 6 });
-            lock(&self.history).has_evidence |= 3 <= choice;
+            self.history.lock().has_evidence |= 3 <= choice;
             match choice {
                 0 => {
                     let mut check = self.check(priority, PORT);
@@ -159,11 +159,11 @@ impl Database {
                     agent.put("/v1/agent/check/register", &check).await;
                 }
                 1 | 2 => {
-                    lock(&self.history).draining.insert(priority.into());
+                    self.history.lock().draining.insert(priority.into());
                     let port = PORT + 1 + u16::from(round);
                     let change = self.move_to_new_port(host, &id, priority, port, &mut rng);
                     deploy(&agent, &id, choice == 2, change).await;
-                    let history = &mut *lock(&self.history);
+                    let history = &mut *self.history.lock();
                     history.just_drained.extend(history.draining.take(&priority.into()));
                 }
                 3 => {
@@ -172,9 +172,9 @@ impl Database {
                     self.register(host, &id, priority, PORT).await;
                 }
                 _ => {
-                    lock(&self.failing).insert(priority);
+                    self.failing.lock().insert(priority);
                     sleep(Duration::from_millis(rng.u64(..5_000))).await;
-                    lock(&self.failing).remove(&priority);
+                    self.failing.lock().remove(&priority);
                 }
             }
         }
@@ -190,9 +190,9 @@ impl Database {
         rng: &mut Rng,
     ) {
         if self.has_new_ports {
-            lock(&self.history).has_evidence |= self.has_wrong_clock;
+            self.history.lock().has_evidence |= self.has_wrong_clock;
             let opens_at = Instant::now() + STARTUP_TIME.mul_f64(rng.f64());
-            lock(&self.new_ports).insert((priority, port), opens_at);
+            self.new_ports.lock().insert((priority, port), opens_at);
             sleep(2 * SAMPLE_INTERVAL).await;
             self.register(host, id, priority, port).await;
         }
@@ -211,12 +211,12 @@ impl Database {
                 && !net.has_working_link([self.hosts.ip(host), address]);
             if is_off && priority == 1 {
                 ready_at = Instant::now() + STARTUP_TIME;
-                lock(&self.history).has_evidence |= self.has_wrong_clock;
+                self.history.lock().has_evidence |= self.has_wrong_clock;
             }
-            if Instant::now() < ready_at || lock(&self.failing).contains(&priority) {
+            if Instant::now() < ready_at || self.failing.lock().contains(&priority) {
                 listeners.clear();
             } else {
-                let ports = lock(&self.new_ports);
+                let ports = self.new_ports.lock();
                 let open =
                     ports.iter().filter(|((it, _), at)| *it == priority && **at <= Instant::now());
                 for port in open.map(|((_, port), _)| *port).chain([PORT]) {
@@ -250,7 +250,7 @@ impl Database {
         loop {
             sleep(SAMPLE_INTERVAL).await;
             let leaders = health.leaders();
-            let history = &mut *lock(&self.history);
+            let history = &mut *self.history.lock();
             for (host, absence) in self.machines.iter().zip(&mut absences) {
                 let is_connected = health.is_connected(*host, &leaders);
                 *absence = if is_connected { Duration::ZERO } else { *absence + SAMPLE_INTERVAL };

@@ -12,13 +12,13 @@
 //! persist the service.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
 use lictor_base::model::time::GoDuration;
-use lictor_base::util::lock::lock;
 use lictor_cluster::remote::PrefetchState;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -90,13 +90,14 @@ impl DnsMonitor {
             }
             _ => false,
         };
-        lock(&self.state)
+        self.state
+            .lock()
             .disturbed
             .extend(self.agents.numbers().filter(is_disturbed).map(file_service_name));
     }
 
     pub(super) fn take_report(&self) -> DnsReport {
-        std::mem::take(&mut lock(&self.state).report)
+        std::mem::take(&mut self.state.lock().report)
     }
 
     /// Starts querying each agent process as soon as it is running. Never returns.
@@ -137,7 +138,7 @@ impl DnsMonitor {
         let is_retained = |(owner, _): &(String, String), rounds: &mut u32| {
             *owner != machine || ROUNDS_UNTIL_DURABLE <= *rounds
         };
-        lock(&self.state).rounds_cached.retain(is_retained);
+        self.state.lock().rounds_cached.retain(is_retained);
         let agents: Vec<u8> = self.agents.numbers().collect();
         let mut hosted = agents.iter().cycle();
         loop {
@@ -157,7 +158,7 @@ impl DnsMonitor {
     }
 
     fn is_expected_to_resolve(&self, machine: &str, service: &str) -> bool {
-        lock(&self.state).rounds_cached.contains_key(&(machine.to_owned(), service.to_owned()))
+        self.state.lock().rounds_cached.contains_key(&(machine.to_owned(), service.to_owned()))
     }
 
     fn record_result(
@@ -167,7 +168,7 @@ impl DnsMonitor {
         started: Instant,
         result: Result<(), String>,
     ) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         let must_answer = must_answer && !state.disturbed.contains(service);
         state.report.checked += usize::from(must_answer);
         match result {
@@ -192,7 +193,7 @@ impl DnsMonitor {
                 agent.cache.prefetch_state() == PrefetchState::Complete
             }
         };
-        let rounds_cached = &mut lock(&self.state).rounds_cached;
+        let rounds_cached = &mut self.state.lock().rounds_cached;
         if has_all {
             for service in (0..COLD_SERVICES).map(rarely_queried_service_name) {
                 rounds_cached.entry((machine.to_owned(), service)).or_default();

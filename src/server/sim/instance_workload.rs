@@ -4,16 +4,16 @@
 //! Each instance has a single writer, which waits for every reply. The last acknowledged write
 //! therefore determines the expected final state.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
-use lictor_base::util::lock::lock;
 use lictor_cluster::remote::SubscribeOutcome;
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::catalog::state::Instance;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -65,7 +65,7 @@ impl InstanceWorkload {
                     .create_revision,
             )
         });
-        lock(&self.history).steady_since = created.min().unwrap_or_default();
+        self.history.lock().steady_since = created.min().unwrap_or_default();
     }
 
     /// Spawns the workload's writers and readers, which run until `stop` is cancelled.
@@ -154,7 +154,7 @@ impl InstanceWorkload {
     /// Sends one write and records its result. Returns whether it was acknowledged.
     async fn write_once(&mut self, instance: &WorkloadInstance, state: InstanceState) -> bool {
         let Some(handle) = self.hosts.random_agent(&mut self.rng) else { return false };
-        let state = state.with_write_number(lock(&self.history).next_write_number());
+        let state = state.with_write_number(self.history.lock().next_write_number());
         let started = self.recorder.now();
         let (request, body) = instance.to_request(state, self.rng.bool());
         let instance_key = (instance.node.clone(), instance.id.clone());
@@ -179,7 +179,7 @@ impl InstanceWorkload {
             result,
             is_visible,
         };
-        lock(&self.history).writes.push(write);
+        self.history.lock().writes.push(write);
         matches!(result, OperationResult::Written(_))
     }
 
@@ -232,7 +232,7 @@ impl InstanceWorkload {
                     process,
                     mismatches: agent.cache.mismatch_count(),
                 };
-                lock(&self.history).reads.push(read);
+                self.history.lock().reads.push(read);
             }
         }
     }

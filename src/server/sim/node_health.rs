@@ -5,16 +5,16 @@
 //!   primary may take `PRIMARY_RETURN_TIME` longer, and a blocked gossip port also adds some time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::cluster::member::MemberStatus;
 use lictor_base::model::limits::PRIMARY_RETURN_TIME;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::GoDuration;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use lictor_state::cluster::Proposer as _;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -70,7 +70,7 @@ impl HealthMonitor {
         for host in self.hosts.agents.numbers().map(HostId::Agent) {
             let agent = self.hosts.servers.wait_for("an agent", || self.hosts.handle(host)).await;
             put_until_accepted(&agent, APP_TOKEN, "/v1/session/create", json!({})).await;
-            lock(&self.state).nodes.entry(host).or_default().has_session = true;
+            self.state.lock().nodes.entry(host).or_default().has_session = true;
         }
     }
 
@@ -83,17 +83,17 @@ impl HealthMonitor {
     }
 
     pub(super) fn take_violations(&self) -> Vec<String> {
-        std::mem::take(&mut lock(&self.state).violations)
+        std::mem::take(&mut self.state.lock().violations)
     }
 
     pub(super) fn report(&self, violation: &str) {
-        lock(&self.state).violations.push(format!("at {}, {violation}", self.now()));
+        self.state.lock().violations.push(format!("at {}, {violation}", self.now()));
     }
 
     /// Checks a script's `expect` step.
     pub(super) fn check(&self, expectation: Expectation, selected: &[HostId]) {
         let names: BTreeSet<String> = selected.iter().map(ToString::to_string).collect();
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         let find = |is_wrong: &dyn Fn(&NodeHistory) -> bool| -> Vec<String> {
             let wrong = selected.iter().filter(|host| is_wrong(&state.nodes[host]));
             wrong.map(ToString::to_string).collect()
@@ -140,7 +140,7 @@ impl HealthMonitor {
     }
 
     fn sample(&self, machines: &[HostId]) {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         let leaders = self.leaders();
         let is_active = |it: &&SimServer| {
             it.node.leader_contact().has_lease && !it.control.process.is_suspended()

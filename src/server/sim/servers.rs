@@ -6,19 +6,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::{Deref, RangeInclusive};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::name::{KvKey, NodeName};
 use lictor_base::model::principal::Principal;
-use lictor_base::util::lock::lock;
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::raft::fixture::SimDisk;
 use lictor_state::catalog::command::KvSet;
 use lictor_state::catalog::{Command, Reply};
 use lictor_state::cluster::{ProposeError, Proposer as _, RaftPeer};
 use lictor_state::publish::ViewReader;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::time::Instant;
 
@@ -114,27 +114,27 @@ impl SimServers {
     /// Makes servers created from now on purge their Raft logs early, which forces snapshot
     /// transfers.
     pub(crate) fn enable_early_raft_log_purge(&self) {
-        lock(&self.state).purges_logs_early = true;
+        self.state.lock().purges_logs_early = true;
     }
 
     /// Configures the servers in `numbers` to be started in place of the original cluster. They use
     /// the same `bootstrap_expect`, but their `retry_join` lists only the address `seed`.
     pub(super) fn configure_replacement_servers(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
         self.net.set_hostname("seed".to_owned(), seed);
-        lock(&self.state).replacements.extend(numbers);
+        self.state.lock().replacements.extend(numbers);
     }
 
     pub(super) fn is_replacement(&self, number: u8) -> bool {
-        lock(&self.state).replacements.contains(&number)
+        self.state.lock().replacements.contains(&number)
     }
 
     pub(super) fn site(&self) -> Site {
-        lock(&self.state).site.clone()
+        self.state.lock().site.clone()
     }
 
     /// Sets the configuration of the servers and client agents that start from now on.
     pub(super) fn set_site(&self, site: Site) {
-        lock(&self.state).site = site;
+        self.state.lock().site = site;
     }
 
     /// Starts `count` servers, bootstraps a cluster and waits for a leader.
@@ -167,7 +167,7 @@ impl SimServers {
 
     /// Starts a server from its existing disk. Returns `None` if it is already running.
     pub(super) fn launch(&self, number: u8) -> Option<Arc<ProcessControl>> {
-        let state = &mut *lock(&self.state);
+        let state = &mut *self.state.lock();
         if state.process(number).is_some() {
             return None;
         }
@@ -191,18 +191,18 @@ impl SimServers {
 
     /// Returns the server's process, unless it has ended.
     pub(super) fn process(&self, number: u8) -> Option<Arc<ProcessControl>> {
-        lock(&self.state).process(number)
+        self.state.lock().process(number)
     }
 
     /// Kills a server immediately, if it is running, and discards its unsynced writes.
     pub(crate) fn kill(&self, number: u8) {
-        let process = lock(&self.state).processes.remove(&number);
+        let process = self.state.lock().processes.remove(&number);
         process.inspect(|process| process.control().kill());
     }
 
     /// Erases a stopped server's disk. Does nothing if it is running.
     pub(crate) fn wipe_disk(&self, number: u8) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.process(number).is_none() {
             state.disks.remove(&number);
         }
@@ -232,11 +232,11 @@ impl SimServers {
 
     /// Changes the node name with which a server starts. Its host name stays.
     pub(super) fn rename(&self, number: u8) {
-        *lock(&self.state).renames.entry(number).or_default() += 1;
+        *self.state.lock().renames.entry(number).or_default() += 1;
     }
 
     pub(super) fn node_name(&self, number: u8) -> NodeName {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         match state.process(number) {
             Some(process) => NodeName::new(&process.machine.name).unwrap(),
             None => state.node_name(number),
@@ -244,7 +244,7 @@ impl SimServers {
     }
 
     pub(crate) fn assign_new_ip(&self, number: u8) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         self.net.remove_host(state.ip(number));
         *state.subnets.entry(number).or_default() += 1;
         self.net.set_hostname(server_node_name(number).to_string(), state.ip(number));
@@ -252,7 +252,7 @@ impl SimServers {
     }
 
     pub(crate) fn disk(&self, number: u8) -> Option<SimDisk> {
-        lock(&self.state).disks.get(&number).cloned()
+        self.state.lock().disks.get(&number).cloned()
     }
 
     /// Cuts all links between a server and the other running servers.
@@ -271,14 +271,14 @@ impl SimServers {
 
     /// Returns the numbers of the running servers.
     pub(crate) fn running_numbers(&self) -> Vec<u8> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         let running = state.processes.iter().filter(|(_, process)| process.handle().is_some());
         running.map(|(number, _)| *number).collect()
     }
 
     /// Returns the server, or `None` if it is not running.
     pub(crate) fn server(&self, number: u8) -> Option<SimServer> {
-        let handle = lock(&self.state).processes.get(&number)?.handle()?;
+        let handle = self.state.lock().processes.get(&number)?.handle()?;
         let node = handle.agent.raft()?.clone();
         let reader = handle.agent.reader();
         Some(SimServer { handle, node, reader })
@@ -342,7 +342,7 @@ impl SimServers {
     }
 
     pub(crate) fn ip(&self, number: u8) -> IpAddr {
-        lock(&self.state).ip(number)
+        self.state.lock().ip(number)
     }
 
     pub(crate) async fn stop(self) {

@@ -1,15 +1,15 @@
 //! Runs a script on virtual time, and reports the clients' history and any violations.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::time::GoDuration;
 use lictor_base::supervise::process::SIM_START_TIME;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use lictor_state::cluster::Proposer as _;
+use parking_lot::Mutex;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::task::{AbortHandle, JoinSet};
@@ -217,9 +217,9 @@ impl Simulation {
             report.violations.extend(result.violations);
         }
         let stopped = timeout_at(Instant::now() + RECOVERY_MAX, clients.join_all()).await;
-        report.agent_history = std::mem::take(&mut *lock(&agent_history));
+        report.agent_history = std::mem::take(&mut *agent_history.lock());
         if recovered.is_ok() && stopped.is_ok() {
-            report.claims = std::mem::take(&mut *lock(&claims));
+            report.claims = std::mem::take(&mut *claims.lock());
             self.check_final_state(script, recovery_deadline, report).await;
         }
         if let Some(databases) = &databases {

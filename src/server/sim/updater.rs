@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use data_encoding::BASE64;
@@ -18,7 +18,7 @@ use lictor_base::model::config::primary::{
     TSIG_ALGORITHMS, TsigKeyConfig, TsigSecret, UpdatePermission,
 };
 use lictor_base::supervise::process::SIM_START_TIME;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -58,7 +58,7 @@ impl UpdateClient {
                         self.address,
                     ))
                     .await;
-                lock(&self.claims).0.entry(number).or_default().insert(self.address, has_won);
+                self.claims.lock().0.entry(number).or_default().insert(self.address, has_won);
             }
         };
         stop.run_until_cancelled(work).await;

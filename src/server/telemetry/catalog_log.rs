@@ -4,7 +4,6 @@
 //! Changes to this agent's own node are logged by the local agent, which also knows what caused
 //! them.
 
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use lictor_agent::CheckStatusChange;
@@ -15,10 +14,10 @@ use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_base::model::session::SessionBehavior;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::repeats::{RepeatSummary, RepeatSuppressor};
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::history::{CatalogVersion, RowChange};
 use lictor_state::catalog::reply::{InvalidatedSession, InvalidationCause};
 use lictor_state::cluster::{ClusterStatus, Proposer};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use crate::clock;
@@ -72,7 +71,7 @@ impl CatalogChangeLogger {
 
     /// Must be called every few seconds.
     pub(crate) fn log_suppressed_counts(&self) {
-        lock(&self.repeats).take_due_summaries(self.now()).iter().for_each(log_repeat_summary);
+        self.repeats.lock().take_due_summaries(self.now()).iter().for_each(log_repeat_summary);
     }
 
     pub(crate) fn log_change(
@@ -99,7 +98,7 @@ impl CatalogChangeLogger {
     }
 
     fn admit(&self, subject: &LogSubject) -> bool {
-        lock(&self.repeats).record_and_should_log(subject, self.now())
+        self.repeats.lock().record_and_should_log(subject, self.now())
     }
 
     fn now(&self) -> Now {

@@ -25,7 +25,7 @@ pub(crate) mod reloader;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{LazyLock, Mutex};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use lictor_base::model::limits::TOKENS_CACHED_MAX;
@@ -34,7 +34,6 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
-use lictor_base::util::lock::lock;
 use lictor_cluster::remote::{CatalogCache, RemoteQueryError, SubscribeOutcome};
 use lictor_config::{Config, DownPolicy};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
@@ -45,6 +44,7 @@ use lictor_state::acl::{
 use lictor_state::catalog::{ExcerptKey, View};
 use lictor_state::publish::ViewReader;
 use metrics::{Counter, Histogram};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::clock;
@@ -203,7 +203,7 @@ impl CatalogTokenResolver {
         let now = clock::now();
         let revision = view.table_revisions().acl;
         let settings = self.agent_tokens.settings();
-        let before = lock(&self.authorizers).get(secret.as_str()).cloned();
+        let before = self.authorizers.lock().get(secret.as_str()).cloned();
         if let Some(cached) = &before
             && cached.revision == revision
             && cached.settings == settings
@@ -233,7 +233,7 @@ impl CatalogTokenResolver {
             (Some(authorizer), Some(before)) => Some(authorizer.reuse_previous_if_equal(&before)),
             (authorizer, _) => authorizer,
         };
-        let mut cached = lock(&self.authorizers);
+        let mut cached = self.authorizers.lock();
         if TOKENS_CACHED_MAX <= cached.len() {
             cached.clear();
         }

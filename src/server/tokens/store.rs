@@ -2,14 +2,14 @@
 //! and the ACL settings that decide whether it uses them.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use lictor_base::model::principal::{Principal, TokenSecret};
-use lictor_base::util::lock::lock;
 use lictor_config::{AgentTokens, Config};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::acl::{AgentTokenKind, TokenError, TokenResolver};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::tokens::validity::resolve_token;
@@ -111,11 +111,11 @@ impl AgentTokenStore {
 
     /// Returns the token for services from files that applies once `after` has been reloaded.
     pub(crate) fn file_services_after_reload(&self, after: &AgentTokens) -> Option<TokenSecret> {
-        let is_unchanged = lock(&self.0.configured).file_services == after.file_services;
+        let is_unchanged = self.0.configured.lock().file_services == after.file_services;
         if is_unchanged {
             return self.load().file_services.clone();
         }
-        after.file_services.clone().or_else(|| lock(&self.0.from_api).file_services.clone())
+        after.file_services.clone().or_else(|| self.0.from_api.lock().file_services.clone())
     }
 
     /// Applies the tokens whose configured value has changed. The others keep any value from the API.
@@ -127,7 +127,7 @@ impl AgentTokenStore {
         mut after: AgentTokens,
         resolver: &dyn TokenResolver,
     ) -> bool {
-        let before = lock(&self.0.configured).clone();
+        let before = self.0.configured.lock().clone();
         let mut is_complete = true;
         for (old, new) in [(before.default, &mut after.default), (before.dns, &mut after.dns)] {
             if old != *new
@@ -143,8 +143,8 @@ impl AgentTokenStore {
     }
 
     fn apply_configured(&self, mut after: AgentTokens) {
-        let mut before = std::mem::replace(&mut *lock(&self.0.configured), after.clone());
-        let mut from_api = lock(&self.0.from_api);
+        let mut before = std::mem::replace(&mut *self.0.configured.lock(), after.clone());
+        let mut from_api = self.0.from_api.lock();
         for kind in KINDS {
             let mut tokens = AgentTokens::clone(&self.load());
             let [old, new, current, overriding] =
@@ -174,7 +174,7 @@ impl AgentTokenStore {
         kind: AgentTokenKind,
         secret: Option<TokenSecret>,
     ) -> Result<(), String> {
-        let mut from_api = lock(&self.0.from_api);
+        let mut from_api = self.0.from_api.lock();
         let mut tokens = AgentTokens::clone(&self.load());
         slot_of(&mut tokens, kind).clone_from(&secret);
         if let Some(path) = &self.0.file_path {

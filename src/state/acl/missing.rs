@@ -2,11 +2,11 @@
 //! under `default_policy = "deny"`.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use lictor_base::model::limits::{MISSING_NAMES_MAX, MISSING_RULES_MAX, NAME_BYTES_MAX};
 use lictor_base::model::uuid_text::UuidText;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::{AccessLevel, AclRule, NamedResource, RuleSubject};
@@ -36,7 +36,7 @@ impl MissingRules {
     /// already has an entry for the same resource, keeps the higher access level and adds the
     /// counts.
     pub fn record_missing_rule(&self, MissingRule { accessor, rule, count }: MissingRule) {
-        let MissingRuleCounts { by_token, rule_count: rules } = &mut *lock(&self.0);
+        let MissingRuleCounts { by_token, rule_count: rules } = &mut *self.0.lock();
         let token_rules = by_token.get(&accessor);
         let is_recorded =
             |subject: &RuleSubject| token_rules.is_some_and(|it| it.contains_key(subject));
@@ -70,7 +70,7 @@ impl MissingRules {
     /// Returns all missing rules, grouped by token.
     #[must_use]
     pub fn list(&self) -> Vec<MissingRule> {
-        let counts = lock(&self.0);
+        let counts = self.0.lock();
         let rules = counts.by_token.iter().flat_map(|(accessor, rules)| {
             rules.iter().map(|(subject, &(access, count))| MissingRule {
                 accessor: accessor.clone(),

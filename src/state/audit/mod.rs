@@ -13,7 +13,7 @@
 mod describe;
 mod visibility;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::limits::AUDIT_QUEUED_MAX;
@@ -26,8 +26,8 @@ use lictor_base::model::report::audit::{
 use lictor_base::model::report::recent_changes::{Author, ChangeSource};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::{LogThrottle, Throttle};
-use lictor_base::util::lock::lock;
 use lictor_base::util::rate::TokenBucket;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 pub use self::describe::describe_token;
@@ -204,7 +204,7 @@ impl Auditor {
     /// page faults of a new one would cost more than its records.
     pub fn swap_queue(&self, category: AuditCategory, batch: &mut QueuedRecords) {
         if let Some(queue) = self.queue(category) {
-            std::mem::swap(&mut *lock(&queue.queued), batch);
+            std::mem::swap(&mut *queue.queued.lock(), batch);
         }
     }
 
@@ -256,7 +256,7 @@ impl Auditor {
         if category.is_logged() {
             queue.log(&record);
         }
-        let mut queued = lock(&queue.queued);
+        let mut queued = queue.queued.lock();
         if queued.records.is_empty() {
             self.queued.notify_one();
         }

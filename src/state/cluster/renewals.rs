@@ -2,10 +2,10 @@
 //! log entry.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use lictor_base::model::session::SessionId;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// The set of sessions that clients have renewed but whose TTL timers the leader has not restarted
@@ -25,14 +25,14 @@ struct SessionRenewalsInner {
 impl SessionRenewals {
     /// Records that a session was renewed, and wakes the task that runs the TTL timers.
     pub fn record_renewal(&self, session: SessionId) {
-        lock(&self.shared.renewed).insert(session);
+        self.shared.renewed.lock().insert(session);
         self.shared.notify.notify_one();
     }
 
     /// Removes and returns the sessions that were added since the last call.
     #[must_use = "renewals that are not passed to the timers are lost"]
     pub fn take_renewed_sessions(&self) -> BTreeSet<SessionId> {
-        std::mem::take(&mut *lock(&self.shared.renewed))
+        std::mem::take(&mut *self.shared.renewed.lock())
     }
 
     /// Waits until a session has been renewed since the previous wait.

@@ -1,14 +1,14 @@
 //! Shares the current immutable view with all readers, using one pointer swap per batch of
 //! commands.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use crate::catalog::View;
 use crate::catalog::history::CatalogVersion;
 use crate::catalog::reply::{Changes, Topic};
 use crate::publish::wait::{TopicWaiter, TopicWaiters};
 use arc_swap::{ArcSwap, Guard};
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 /// Creates the writing and reading ends through which catalog views are shared. Until the first
@@ -91,7 +91,7 @@ impl ViewPublisher {
     /// previous one.
     pub fn queue_version(&self, mut version: CatalogVersion) {
         version.is_replayed = !self.has_published();
-        let mut versions = lock(&self.shared.versions);
+        let mut versions = self.shared.versions.lock();
         if versions.len() == VERSIONS_QUEUED_MAX {
             versions.pop();
             version.is_successor = false;
@@ -143,7 +143,7 @@ impl ViewReader {
 
     #[must_use = "no later call returns them again"]
     pub fn take_queued_versions(&self) -> Vec<CatalogVersion> {
-        std::mem::take(&mut *lock(&self.shared.versions))
+        std::mem::take(&mut *self.shared.versions.lock())
     }
 
     /// Waits until a version has been queued. Only one task may wait.

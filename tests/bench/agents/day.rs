@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use lictor_base::model::cluster::coordinate::Coordinate;
-use lictor_base::util::lock::lock;
 use lictor_cluster::remote::encode_message;
 use lictor_state::cluster::RpcMethod;
 use serde_json::{Value, json};
@@ -42,7 +41,7 @@ impl LightAgent {
         let records: Value = self.list_queried_services().map(record).collect();
         let body = encode_message(&json!({"lookups": records}));
         let response = self.call(RpcMethod::Diagnostics, body, Duration::from_secs(5)).await;
-        lock(&self.fleet.tally).lookup_reports += usize::from(response.is_some());
+        self.fleet.tally.lock().lookup_reports += usize::from(response.is_some());
     }
 
     async fn write_coordinate(&self) {
@@ -51,7 +50,7 @@ impl LightAgent {
         let coordinate = Coordinate::new(&values).ok();
         let command = json!({"op": "update_coordinate", "node": self.machine.name(), "coordinate": coordinate});
         let is_written = self.write(command).await.is_some();
-        lock(&self.fleet.tally).coordinates += usize::from(is_written);
+        self.fleet.tally.lock().coordinates += usize::from(is_written);
     }
 
     async fn write_output(&self) {
@@ -61,7 +60,7 @@ impl LightAgent {
             let checks = [crate::machine::passing_check(&service, &output)];
             let command = json!({"op": "register", "node": self.machine.name(), "checks": checks});
             let is_written = self.write(command).await.is_some();
-            lock(&self.fleet.tally).outputs += usize::from(is_written);
+            self.fleet.tally.lock().outputs += usize::from(is_written);
         }
     }
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
@@ -68,16 +68,16 @@ impl Benchmark {
         self.wait_until("all have joined", has_all).await?;
         print_row("cold start, until all have joined (s)", started.elapsed().as_secs_f64());
         self.wait_until("all have registered", async || {
-            lock(&self.fleet.tally).registered == agents
+            self.fleet.tally.lock().registered == agents
         })
         .await?;
         print_row("until all instances are registered (s)", started.elapsed().as_secs_f64());
         print_row("CPU time per server until then (s)", self.cpu_per_server_since(cpu));
-        let join_bytes = lock(&self.fleet.tally).join_bytes;
+        let join_bytes = self.fleet.tally.lock().join_bytes;
         print_row("member lists per join (kB)", join_bytes as f64 / f64::from(agents) / 1e3);
         self.site.add_agents(CLIENTS)?;
         self.wait_until("all have prefetched", async || {
-            lock(&self.fleet.tally).prefetched == agents
+            self.fleet.tally.lock().prefetched == agents
         })
         .await?;
         self.wait_for_dns(|_| true).await?;
@@ -160,7 +160,7 @@ impl Benchmark {
         }
         let cpu = self.cpu_per_server_since(cpu);
         let elapsed = started.elapsed().as_secs_f64();
-        let responses = lock(&self.fleet.tally).responses as f64 / f64::from(SERVERS);
+        let responses = self.fleet.tally.lock().responses as f64 / f64::from(SERVERS);
         let (_, tally) = self.change_and_wait().await?;
         print_row("deploy, writes per second (of 20)", writes.len() as f64 / elapsed);
         print_row("median write (ms)", median(times));
@@ -228,7 +228,7 @@ impl Benchmark {
     async fn change_and_wait(&mut self) -> io::Result<((u64, Instant), Tally)> {
         let (revision, started) = self.change().await?;
         let has_all = async || {
-            let tally = lock(&self.fleet.tally);
+            let tally = self.fleet.tally.lock();
             let updates = tally.updates.iter().filter(|it| it.includes(revision));
             usize::from(self.fleet.options.agents) <= updates.count()
         };
@@ -288,7 +288,7 @@ impl Benchmark {
     }
 
     fn take_tally(&self) -> Tally {
-        std::mem::take(&mut lock(&self.fleet.tally))
+        std::mem::take(&mut self.fleet.tally.lock())
     }
 
     fn per_agent(&self, count: usize) -> f64 {

@@ -3,8 +3,8 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,12 +14,12 @@ use lictor_base::model::limits::{
 use lictor_base::model::principal::{Principal, RemotePrincipal, TokenSecret};
 use lictor_base::tls::{AgentConnection, AgentTls};
 use lictor_base::util::backoff::Backoff;
-use lictor_base::util::lock::lock;
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_cluster::rpc::{Dialer, RpcClient, RpcClientOptions};
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::ExcerptKey;
 use lictor_state::cluster::{RpcCall, RpcMethod, RpcTransport as _};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -124,7 +124,7 @@ impl LightAgent {
                 None => sleep(backoff.next_delay()).await,
             }
         };
-        lock(tally).join_bytes += bytes;
+        tally.lock().join_bytes += bytes;
         let announce = async {
             for _ in 0..2 {
                 pool.deliver_tags(self.machine);
@@ -136,7 +136,7 @@ impl LightAgent {
             for service in own.chain((0..options.daemons).map(|it| format!("daemon-{it}"))) {
                 while self.write(self.machine.registration(&service, 0)).await.is_none() {}
             }
-            lock(tally).registered += 1;
+            tally.lock().registered += 1;
             self.send_daily_traffic().await;
         };
         tokio::join!(announce, register, self.subscribe());
@@ -196,8 +196,8 @@ impl LightAgent {
             let Some((response, size)) = self.fetch(&known, patience, wanted).await else {
                 continue;
             };
-            lock(tally).responses += 1;
-            lock(tally).response_bytes += size;
+            tally.lock().responses += 1;
+            tally.lock().response_bytes += size;
             for (index, (key, old)) in known.iter_mut().enumerate() {
                 let excerpt = response.changed.iter().find(|(changed, _)| changed == key);
                 let read = excerpt.and_then(|(_, it)| Some((read_revision(it)?, it.len())));
@@ -205,7 +205,7 @@ impl LightAgent {
                 let old_revision = std::mem::replace(old, revision);
                 let received = Instant::now();
                 if index == 0 {
-                    lock(tally).updates.push(Update { old_revision, revision, received, bytes });
+                    tally.lock().updates.push(Update { old_revision, revision, received, bytes });
                 }
             }
             if let Some(page) = response.prefetch {
@@ -219,7 +219,7 @@ impl LightAgent {
                     }
                 };
                 due = Instant::now() + pause.max(response.prefetch_pause);
-                lock(tally).prefetched += u16::from(prefetch.known == 0 && page.next.is_none());
+                tally.lock().prefetched += u16::from(prefetch.known == 0 && page.next.is_none());
                 prefetch.advance(page);
             }
             if response.age.is_some() {

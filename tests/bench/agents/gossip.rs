@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::mem::MaybeUninit;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lictor_base::util::lock::lock;
 use lictor_cluster::gossip::LARGE_POOL_MIN;
 use lictor_cluster::remote::{decode_message, encode_message};
 use nix::libc::MSG_TRUNC;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
@@ -68,12 +68,12 @@ impl LightPool {
     }
 
     pub(crate) fn is_live(&self, machine: Machine) -> bool {
-        lock(&self.live).contains(&machine)
+        self.live.lock().contains(&machine)
     }
 
     /// Makes one attempt to join, and returns the bytes that the seeds have sent.
     pub(crate) async fn join(&self, machine: Machine) -> Option<u64> {
-        let is_large = LARGE_POOL_MIN <= lock(&self.live).len();
+        let is_large = LARGE_POOL_MIN <= self.live.lock().len();
         let join = |offset| self.join_seed(machine, machine.server(offset), is_large);
         let mut first = Box::pin(join(0));
         let bytes = match timeout(HEAD_START * is_large.into(), &mut first).await {
@@ -99,8 +99,8 @@ impl LightPool {
 
     /// Silences `dead`. Each survivor then keeps probing random members, and reports the dead ones.
     pub(crate) async fn lose_power(self: Arc<Self>, dead: Vec<Machine>) {
-        lock(&self.live).retain(|it| dead.binary_search(it).is_err());
-        let live = Vec::from_iter(lock(&self.live).clone());
+        self.live.lock().retain(|it| dead.binary_search(it).is_err());
+        let live = Vec::from_iter(self.live.lock().clone());
         let mut rng = fastrand::Rng::with_seed(1);
         let mut suspicions = VecDeque::new();
         let mut ticks = interval(PROBE_PERIOD / TICKS_PER_PROBE);
@@ -131,7 +131,7 @@ impl LightPool {
             timeout(EXCHANGE_TIMEOUT, exchange).await.ok()?.ok().filter(|bytes| 0 < *bytes)
         };
         let list_bytes = exchange(json!({"m": self.identity(machine), "d": "dc1"})).await?;
-        lock(&self.live).insert(machine);
+        self.live.lock().insert(machine);
         let filter = if is_large { json!({"n": machine.name()}) } else { json!({"c": 0}) };
         let own = json!({"m": self.identity(machine), "d": "dc1", "r": [self.record(machine)], "w": filter});
         Some(list_bytes + exchange(own).await?)
@@ -150,7 +150,7 @@ impl LightPool {
         let sender = header.get("f")?;
         let target = header.get("t")?;
         if (0..SERVERS).any(|it| address(it, 8301) == source) {
-            lock(&self.servers).insert(source, sender.clone());
+            self.servers.lock().insert(source, sender.clone());
         }
         let find_machine = |it: &Value| Machine::at(it.get("a")?.as_str()?.parse().ok()?);
         let is_live = |it| find_machine(it).map(|it| self.is_live(it));
@@ -160,7 +160,8 @@ impl LightPool {
             DECLARED_DEAD => {
                 let machine = find_machine(target)?;
                 let generation = target.get("g")?.as_u64()? + 1;
-                lock(&self.generations)
+                self.generations
+                    .lock()
                     .entry(machine)
                     .and_modify(|it| *it = generation.max(*it))
                     .or_insert(generation);
@@ -177,7 +178,7 @@ impl LightPool {
     }
 
     fn send_to_servers(&self, sender: Machine, payload: &[u8]) {
-        for (to, server) in &*lock(&self.servers) {
+        for (to, server) in &*self.servers.lock() {
             self.send(
                 *to,
                 &json!({"f": self.identity(sender), "i": 0, "t": server, "k": GOSSIP}),
@@ -213,7 +214,7 @@ impl LightPool {
             let request: Value = decode_message(&request).map_err(io::Error::other)?;
             let members: Vec<_> = match request.pointer("/w/n") {
                 Some(_) => vec![machine],
-                None => lock(&self.live).iter().copied().collect(),
+                None => self.live.lock().iter().copied().collect(),
             };
             for chunk in members.chunks(RECORDS_PER_FRAME) {
                 let records: Vec<_> = chunk.iter().map(|it| self.record(*it)).collect();
@@ -228,7 +229,7 @@ impl LightPool {
     }
 
     fn identity(&self, machine: Machine) -> Value {
-        let generation = lock(&self.generations).get(&machine).copied();
+        let generation = self.generations.lock().get(&machine).copied();
         let generation = generation.unwrap_or(GENERATION + u64::from(machine.0));
         json!({"n": machine.name(), "a": gossip_address(machine), "g": generation})
     }

@@ -1,13 +1,14 @@
 //! Tests Docker checks against a fake daemon that serves scripted responses over a real socket.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
 use lictor_base::model::definition::Probe;
 use lictor_base::network::Network;
 use lictor_base::tls::AgentTls;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, UnixListener};
@@ -80,7 +81,7 @@ async fn serve(
         let _ = stream.write_all(response.as_bytes()).await;
         return;
     }
-    requests.lock().unwrap().push(format!("{first} {body}").trim_end().to_owned());
+    requests.lock().push(format!("{first} {body}").trim_end().to_owned());
     if first.contains("/start ") {
         // Simulate a connection reset: a body shorter than `Content-Length` also causes a read
         // error in the client.
@@ -119,7 +120,7 @@ impl FakeDocker {
         let shared_responses = Arc::clone(&responses);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let responses = shared_responses.lock().unwrap().clone();
+                let responses = shared_responses.lock().clone();
                 tokio::spawn(serve(stream, responses, Arc::clone(&request_log)));
             }
         });
@@ -210,7 +211,7 @@ async fn broken_stream_does_not_decide_status() {
 async fn requests_use_docker_api_version() {
     let docker = FakeDocker::start(responses(&[], PASSED));
     docker.run("we/b ?", LONG_TIMEOUT, 4096).await;
-    let requests = docker.requests.lock().unwrap().join("\n");
+    let requests = docker.requests.lock().join("\n");
     expect![[r#"
         POST /v1.47/containers/we%2Fb%20%3F/exec HTTP/1.1 {"AttachStdin":false,"AttachStdout":true,"AttachStderr":true,"Tty":false,"Cmd":["/bin/check","a b"]}
         POST /v1.47/exec/e1/start HTTP/1.1 {"Detach":false,"Tty":false}
@@ -257,8 +258,8 @@ async fn no_exec_starts_while_previous_one_runs() {
     // another container.
     check(&run("db").await, None, &timed_out);
     let ended = json_response("200 OK", PASSED);
-    docker.responses.lock().unwrap().inspect = ended;
-    docker.responses.lock().unwrap().hangs = false;
+    docker.responses.lock().inspect = ended;
+    docker.responses.lock().hangs = false;
     check(&run("web").await, None, &expect![[r#"passing "started\n""#]]);
 }
 

@@ -1,6 +1,6 @@
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Condvar, Mutex};
+use std::sync::Arc;
 
 use expect_test::expect;
 use lictor_base::model::definition::Probe;
@@ -8,6 +8,7 @@ use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 use lictor_base::network::Network;
 use lictor_base::tls::AgentTls;
+use parking_lot::{Condvar, Mutex};
 use tokio::task::JoinSet;
 
 use super::super::resolver::{BlockingResolver, ProbeResolver, split_host_port};
@@ -35,18 +36,18 @@ struct ResolverState {
 
 impl StalledResolver {
     fn release(&self) {
-        self.0.0.lock().unwrap().is_released = true;
+        self.0.0.lock().is_released = true;
         self.0.1.notify_all();
     }
 }
 
 impl BlockingResolver for StalledResolver {
     fn lookup(&self, host: &str) -> io::Result<Vec<SocketAddr>> {
-        let mut state = self.0.0.lock().unwrap();
+        let mut state = self.0.0.lock();
         state.queried_hosts.push(host.to_owned());
         state.waiting += 1;
         state.waiting_peak = state.waiting_peak.max(state.waiting);
-        state = self.0.1.wait_while(state, |state| !state.is_released).unwrap();
+        self.0.1.wait_while(&mut state, |state| !state.is_released);
         state.waiting -= 1;
         match host {
             "homeless.example" => Ok(Vec::new()),
@@ -117,7 +118,7 @@ fn stalled_resolver_delays_only_hostname_checks() {
             }
         }
         let full = tokio::time::timeout(LONG_TIMEOUT, async {
-            while stalled.0.0.lock().unwrap().waiting < LOOKUPS_RUNNING_MAX {
+            while stalled.0.0.lock().waiting < LOOKUPS_RUNNING_MAX {
                 tokio::task::yield_now().await;
             }
         });
@@ -147,9 +148,9 @@ fn stalled_resolver_delays_only_hostname_checks() {
             let markers = ["300ms", "DeadlineExceeded"];
             assert!(markers.iter().any(|marker| result.output.contains(marker)), "{result:?}");
         }
-        assert_eq!(stalled.0.0.lock().unwrap().waiting_peak, LOOKUPS_RUNNING_MAX);
+        assert_eq!(stalled.0.0.lock().waiting_peak, LOOKUPS_RUNNING_MAX);
         // The five probes of each name have shared one lookup.
-        assert_eq!(stalled.0.0.lock().unwrap().queried_hosts.len(), LOOKUPS_RUNNING_MAX);
+        assert_eq!(stalled.0.0.lock().queried_hosts.len(), LOOKUPS_RUNNING_MAX);
         stalled.release();
         // The limit applies until one of the released lookups has ended.
         prober.shared.connector.resolver.resolve_address("h0.example:1").await.unwrap();

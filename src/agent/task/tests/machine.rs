@@ -86,7 +86,7 @@ impl Machine {
     /// Sets the result of the check `c`, and the duration of every run.
     pub(super) fn set_probe(&self, status: HealthStatus, delay_s: u64) {
         self.harness.prober.set_result("c", status, "");
-        *self.harness.prober.delay.lock().unwrap() = seconds(delay_s);
+        *self.harness.prober.delay.lock() = seconds(delay_s);
     }
 
     pub(super) async fn cycle_maintenance(&self, target: &Value) {

@@ -601,9 +601,9 @@ async fn aliases_follow_local_and_remote_checks() {
             harness.format_local().contains("Service db could not be found")
         })
         .await;
-    assert_eq!(*harness.cluster.subscribed_nodes.lock().unwrap(), [node("n2")].into());
+    assert_eq!(*harness.cluster.subscribed_nodes.lock(), [node("n2")].into());
     agent.deregister_check(&check_id("there")).await.unwrap();
-    assert!(harness.cluster.subscribed_nodes.lock().unwrap().is_empty());
+    assert!(harness.cluster.subscribed_nodes.lock().is_empty());
     harness.shutdown().await;
 }
 
@@ -628,7 +628,7 @@ async fn leave_does_not_wait_for_a_backlog_of_writes() {
     let services = (0..1_000).map(|it| service(&format!("s{it}"), Vec::new())).collect();
     let files = FileDefinitions { services, ..FileDefinitions::default() };
     let harness = AgentHarness::start(HarnessOptions { files, ..HarnessOptions::default() });
-    *harness.cluster.latency.lock().unwrap() = Some(seconds(1));
+    *harness.cluster.latency.lock() = Some(seconds(1));
     harness.wait_until("syncing", |harness| harness.format_catalog().contains("service")).await;
     assert!(harness.format_catalog().lines().count() < 500);
     tokio::time::timeout(seconds(3), harness.agent.leave(false)).await.unwrap().unwrap();

@@ -43,7 +43,7 @@ async fn added_entry_stays_for_a_second_and_delays_no_other_repair() {
 async fn registration_that_commits_after_its_deregistration_is_removed() {
     let harness = start_with_web().await;
     harness.agent.register_service(service("job", Vec::new()), false).await.unwrap();
-    let late = harness.cluster.applied.lock().unwrap().last().cloned().unwrap();
+    let late = harness.cluster.applied.lock().last().cloned().unwrap();
     harness.agent.deregister_service(&service_id("job")).await.unwrap();
     harness.cluster.apply(late);
     assert!(harness.format_catalog().contains("job"));
@@ -73,7 +73,7 @@ async fn repairs_back_off_until_the_other_writer_stops() {
 #[tokio::test(start_paused = true)]
 async fn denied_write_is_not_retried_on_changes_and_does_not_delay_repairs() {
     let harness = start_with_web().await;
-    *harness.cluster.denied_service.lock().unwrap() = Some(service_id("db"));
+    *harness.cluster.denied_service.lock() = Some(service_id("db"));
     harness.agent.register_service(service("db", Vec::new()), false).await.unwrap();
     advance_time(seconds(60)).await;
     // Start just after a retry, so that the next one is at least 15 seconds away.

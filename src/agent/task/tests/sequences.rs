@@ -130,7 +130,7 @@ impl Site {
         let machine = Machine::start(definition(80)).await;
         // The agent's own start must no longer excuse a failure.
         advance_time(FIRST_RUN_MAX).await;
-        *machine.harness.cluster.versions.lock().unwrap() = Some(Vec::new());
+        *machine.harness.cluster.versions.lock() = Some(Vec::new());
         let site = Self {
             machine,
             stopped_at: None,
@@ -148,11 +148,11 @@ impl Site {
     }
 
     async fn step(&mut self, event: Event) -> Verdict {
-        self.machine.harness.prober.runs.lock().unwrap().clear();
+        self.machine.harness.prober.runs.lock().clear();
         self.apply(event).await;
         advance_time(EVENT_PAUSE).await;
         let harness = &self.machine.harness;
-        let runs = harness.prober.runs.lock().unwrap().clone();
+        let runs = harness.prober.runs.lock().clone();
         let first_success =
             |id: &str| runs.iter().find(|it| self.stopped_at.is_none() && it.0 == id);
         for check in &mut self.periodic_checks {
@@ -167,7 +167,7 @@ impl Site {
             return Err("a gate passed without a result from the new port");
         }
         self.is_unproven &= first_success("c").is_none();
-        let versions = harness.cluster.versions.lock().unwrap().replace(Vec::new());
+        let versions = harness.cluster.versions.lock().replace(Vec::new());
         versions.iter().flatten().try_for_each(|catalog| self.check_invariants(catalog))
     }
 
@@ -262,7 +262,7 @@ impl Site {
 
     fn update_probes(&self) {
         let prober = &self.machine.harness.prober;
-        *prober.delay.lock().unwrap() = RUN_TIME;
+        *prober.delay.lock() = RUN_TIME;
         for PeriodicCheck { id, .. } in &self.periodic_checks {
             prober.set_result(id, if self.stopped_at.is_some() { Critical } else { Passing }, "");
         }

@@ -2,7 +2,7 @@
 //! `/v1/acl/logout`, which deletes that token.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::Method;
@@ -18,6 +18,7 @@ use lictor_state::acl::stored::{AclIdentities, AclToken, SecretHash};
 use lictor_state::catalog::command::{AclDelete, AclLogin};
 use lictor_state::catalog::{Command, View};
 use lictor_state::cluster::ReadConsistency;
+use parking_lot::RwLock;
 
 use crate::Api;
 use crate::endpoint::acl::auth_method::format_token_name;
@@ -52,7 +53,7 @@ impl VerifierCache {
         method: &Arc<AuthMethod>,
     ) -> Result<Arc<LoginVerifier>, LoginError> {
         let name = method.lowercase_name();
-        let cached = self.0.read().unwrap_or_else(PoisonError::into_inner).get(&name).cloned();
+        let cached = self.0.read().get(&name).cloned();
         let has_same_config = |other_method: &AuthMethod| {
             (&other_method.kind, &other_method.config) == (&method.kind, &method.config)
         };
@@ -62,7 +63,7 @@ impl VerifierCache {
             return Ok(verifier);
         }
         let verifier = Arc::new(LoginVerifier::new(&method.kind, &method.config)?);
-        let mut cache = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.write();
         cache.retain(|name, _| view.auth_method(name).is_some());
         cache.insert(name, (Arc::clone(method), Arc::clone(&verifier)));
         Ok(verifier)

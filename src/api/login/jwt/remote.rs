@@ -1,13 +1,14 @@
 //! Caches an identity provider's keys. They are fetched on first use, and again when they have
 //! expired or a token refers to an unknown key.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::in_current_sim_process;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
@@ -93,7 +94,7 @@ impl RemoteKeyCache {
     /// Returns the latest key fetch if it is still running or started recently, and starts a new one
     /// otherwise. This rate-limits requests to the provider.
     fn reuse_or_start_key_fetch(&self, now: Now) -> KeyFetch {
-        let mut last = self.last_fetch.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_fetch.lock();
         last.take_if(|fetch| match fetch.result.peek() {
             None => false,
             Some(Ok(_)) => now.since(fetch.started) >= KEYS_REFETCH_INTERVAL,

@@ -2,11 +2,12 @@
 //! requests.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use expect_test::expect;
 use lictor_base::model::time::Now;
+use parking_lot::Mutex;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::{Value, json};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
@@ -71,11 +72,11 @@ impl FakeProvider {
     }
 
     fn set_response(&self, path: &str, response: Value) {
-        self.responses.lock().unwrap().insert(path.to_owned(), response);
+        self.responses.lock().insert(path.to_owned(), response);
     }
 
     fn take_requests(&self) -> Vec<String> {
-        std::mem::take(&mut *self.requests.lock().unwrap())
+        std::mem::take(&mut *self.requests.lock())
     }
 }
 
@@ -102,8 +103,8 @@ async fn serve_connection(
     let authorization = head.lines().find_map(|line| line.strip_prefix("authorization: "));
     let authorization =
         authorization.map(|authorization| format!(" as {authorization}")).unwrap_or_default();
-    requests.lock().unwrap().push(format!("{path}{authorization} {body}").trim().to_owned());
-    let find_response = || responses.lock().unwrap().get(&path).cloned();
+    requests.lock().push(format!("{path}{authorization} {body}").trim().to_owned());
+    let find_response = || responses.lock().get(&path).cloned();
     while find_response() == Some(json!(HANG)) {
         sleep(Duration::from_millis(10)).await;
     }
@@ -172,7 +173,7 @@ async fn key_refetch_is_rate_limited() {
     assert_eq!(login_outcome(&verifier, &sign_with(&new, "2", tomorrow), tomorrow).await, down);
 
     // The provider is back, but no longer serves its keys.
-    idp.responses.lock().unwrap().clear();
+    idp.responses.lock().clear();
     let later = tomorrow + 60;
     assert_eq!(login_outcome(&verifier, &sign_with(&new, "2", later), later).await, absent);
 }

@@ -10,11 +10,11 @@
 use std::any::Any;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 use lictor_base::model::limits::{CLIENT_LARGE_READS_QUEUED_MAX, LARGE_READS_QUEUED_MAX};
 use lictor_base::supervise::{LogThrottle, block_in_place};
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, SetOnce};
 
 use crate::error::ApiError;
@@ -148,7 +148,7 @@ impl<K: PartialEq> ReadPool<K> {
         ReadCaller { client, is_blocking_query }: ReadCaller,
         key: Option<K>,
     ) -> Result<Option<Arc<QueuedRead<K>>>, ApiError> {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         queue.retain(|read| 0 < read.strong_count());
         let mut own = 0;
         let mut limited = 0;
@@ -180,7 +180,7 @@ impl<K: PartialEq> ReadPool<K> {
 
     /// Returns `false` if another request has already started the read.
     fn dequeue(&self, read: &Arc<QueuedRead<K>>) -> bool {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         let position = queue.iter().position(|other| other.as_ptr() == Arc::as_ptr(read));
         position.map(|position| queue.swap_remove(position)).is_some()
     }
@@ -192,7 +192,7 @@ impl<K: PartialEq> ReadPool<K> {
     }
 
     fn semaphore_of(&self, client: IpAddr) -> Arc<Semaphore> {
-        let mut clients = lock(&self.clients);
+        let mut clients = self.clients.lock();
         if let Some(semaphore) = clients.get(&client).and_then(Weak::upgrade) {
             return semaphore;
         }

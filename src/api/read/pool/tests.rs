@@ -16,7 +16,7 @@ async fn run_queued(requests: &[(u8, usize)]) -> (Vec<usize>, Vec<Option<usize>>
     let busy = pool.threads.acquire_many(2).await.unwrap();
     let request = |(number, key): (u8, usize)| async move {
         let read = || -> Result<SharedResult, _> {
-            lock(order).push(key);
+            order.lock().push(key);
             if key == 0 { Err(ApiError::AclsDisabled) } else { Ok(Arc::new(key)) }
         };
         let result = pool.run(client(number), Some(key), &read).await;
@@ -28,7 +28,7 @@ async fn run_queued(requests: &[(u8, usize)]) -> (Vec<usize>, Vec<Option<usize>>
     busy.forget();
     pool.threads.add_permits(1);
     let results = all.await;
-    (lock(order).clone(), results)
+    (order.lock().clone(), results)
 }
 
 #[tokio::test]

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::ProposeError;
 
 use crate::error::ApiError;
@@ -43,7 +42,7 @@ impl CachedRead {
             (status, _) => status == StatusCode::OK,
         };
         if !is_storable {
-            lock(self.table()).remove(&self.key, entry);
+            self.table().lock().remove(&self.key, entry);
             return Ok(response);
         }
         self.store(entry, version, response).await
@@ -92,13 +91,13 @@ impl CachedRead {
                 let response = stored.to_response(status, self.peer);
                 // The refreshing query would not notice if the data returned to its own version.
                 if entry.state().refresh != Refresh::Current {
-                    lock(self.table()).store(&self.key, entry, stored);
+                    self.table().lock().store(&self.key, entry, stored);
                 }
                 Ok(response)
             }
             Err(streamed) => {
                 if entry.state().index() != index {
-                    lock(self.table()).remove(&self.key, entry);
+                    self.table().lock().remove(&self.key, entry);
                 }
                 Ok(streamed)
             }

@@ -25,14 +25,14 @@ mod refresh;
 
 mod writes;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::HeaderName;
 use axum::response::Response;
 use futures_util::FutureExt as _;
 use lictor_base::model::report::consumers::{ConsumerLog, LookupProtocol, LookupRecorder};
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
@@ -70,7 +70,7 @@ impl CachedRead {
                 // A server gives the reason, or knows the token if it is in another datacenter.
                 return Box::pin(self.send(self.blocking.as_ref())).await;
             };
-            let entry = lock(self.table()).find_or_insert(&self.key, &acl);
+            let entry = self.table().lock().find_or_insert(&self.key, &acl);
             if self.blocking.is_none()
                 && let Some(response) = self.try_hit(&entry)
             {
@@ -198,7 +198,7 @@ impl CachedRead {
 
     fn record_consumer(&self) {
         if let (Some(recorder), Some(name)) = (&self.api.cache.recorder, &self.consumed) {
-            lock(recorder).record(name, true, self.peer, self.api.services.backend.now());
+            recorder.lock().record(name, true, self.peer, self.api.services.backend.now());
         }
     }
 

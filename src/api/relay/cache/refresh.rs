@@ -7,7 +7,6 @@ use axum::http::StatusCode;
 use lictor_base::model::limits::{CACHE_REFRESH_IDLE_TIME, CACHE_REFRESHES_MAX};
 use lictor_base::supervise::process::{in_current_sim_process, new_rng};
 use lictor_base::util::backoff::Backoff;
-use lictor_base::util::lock::lock;
 use tokio::time::{Instant, sleep};
 
 use crate::read::revocation::unless_permissions_change;
@@ -22,7 +21,7 @@ impl CachedRead {
     /// Does nothing if the entry is already being refreshed, or too many others are.
     pub(super) fn start_refreshing(&self, entry: &Arc<Entry>) {
         // The lock keeps two reads from starting a task each.
-        let table = lock(self.table());
+        let table = self.table().lock();
         let tasks = &self.api.cache.refreshers;
         let tasks_max = CACHE_REFRESHES_MAX / if table.is_reused(&self.key) { 1 } else { 2 };
         let state = entry.state();
@@ -52,7 +51,7 @@ impl CachedRead {
             is_valid = following => is_valid,
         };
         if is_valid != Some(true) {
-            lock(self.table()).remove(&self.key, &entry);
+            self.table().lock().remove(&self.key, &entry);
         }
         entry.set_refresh(Refresh::Stopped, self.outage_duration());
     }
@@ -63,7 +62,7 @@ impl CachedRead {
         let mut wait = CONFIRMATION_WAIT;
         let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         while entry.is_watched()
-            || lock(self.table()).was_used_within(&self.key, CACHE_REFRESH_IDLE_TIME)
+            || self.table().lock().was_used_within(&self.key, CACHE_REFRESH_IDLE_TIME)
         {
             let index = entry.state().index();
             let options = BlockingOptions { index, wait, acl_changed_at: None, is_relayed: false };
@@ -72,7 +71,7 @@ impl CachedRead {
                     // The server lists this agent as watching only on behalf of a local watcher.
                     self.consumed = if entry.is_watched() { consumed.clone() } else { None };
                     entry.set_refresh(Refresh::Current, self.outage_duration());
-                    lock(self.table()).store(&self.key, entry, response);
+                    self.table().lock().store(&self.key, entry, response);
                     let is_confirmed = wait == CONFIRMATION_WAIT || index < entry.state().index();
                     backoff.reset();
                     wait = REFRESH_WAIT;

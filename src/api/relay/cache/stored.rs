@@ -1,7 +1,7 @@
 //! Buffers a server's response, and repeats it from one shared copy.
 
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _};
@@ -10,7 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use lictor_base::model::limits::{CACHED_RESPONSE_BYTES_MAX, HTTP_UNREAD_EXEMPT_BYTES};
 use lictor_base::model::number::Revision;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 
 use crate::error::ApiError;
 use crate::relay::RelayError;
@@ -85,7 +85,7 @@ impl StoredResponse {
     }
 
     fn share_reservation(&self, client: IpAddr) -> Result<Arc<BudgetReservation>, ApiError> {
-        let mut shared = lock(&self.reservation);
+        let mut shared = self.reservation.lock();
         if let Some(reservation) = shared.upgrade() {
             return Ok(reservation);
         }

@@ -7,7 +7,6 @@ use axum::http::{Method, Request, header};
 use axum::response::Response;
 use lictor_base::model::config::watch::KV_ROUTE;
 use lictor_base::model::marker::NO_LEADER;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::operation::TxnOperation;
 
 use crate::Api;
@@ -22,7 +21,7 @@ pub(crate) fn can_change_cached_keys(api: &Api, route: &str, method: &Method) ->
     !method.is_safe()
         && [KV_ROUTE, TXN_ROUTE, "/v1/snapshot"].contains(&route)
         && !(api.services.rules.load().kv_fallback_prefixes.is_empty()
-            && lock(&api.cache.keys).is_empty())
+            && api.cache.keys.lock().is_empty())
 }
 
 /// Relays a write, and removes the affected entries unless the write has certainly failed.
@@ -85,7 +84,7 @@ type WrittenPath = (Vec<u8>, bool);
 
 impl Drop for PendingWrite {
     fn drop(&mut self) {
-        lock(&self.api.cache.keys).remove_matching(|read| {
+        self.api.cache.keys.lock().remove_matching(|read| {
             self.paths.iter().any(|(path, is_prefix)| {
                 *path == read.kv_path
                     || (read.is_prefix && path.starts_with(&read.kv_path))

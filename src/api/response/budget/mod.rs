@@ -5,14 +5,14 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{LazyLock, Mutex};
+use std::sync::LazyLock;
 
 use axum::body::HttpBody as _;
 use axum::response::{IntoResponse as _, Response};
 use lictor_base::model::limits::{
     HTTP_CLIENT_UNREAD_BYTES_MAX, HTTP_UNREAD_BYTES_MAX, HTTP_UNREAD_EXEMPT_BYTES,
 };
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 
 use crate::error::ApiError;
 use crate::response::guarded_body::hold_guard_until_sent;
@@ -90,8 +90,8 @@ impl BudgetReservation {
 }
 
 impl ResponseBudget {
-    fn lock(&self) -> std::sync::MutexGuard<'_, UnreadBytes> {
-        lock(&self.0)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, UnreadBytes> {
+        self.0.lock()
     }
 }
 

@@ -9,12 +9,13 @@ mod schedule;
 
 use std::cell::RefCell;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use fastrand::Rng;
 use futures_util::future::{BoxFuture, FutureExt as _};
+use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -22,7 +23,6 @@ use tracing::Span;
 
 use crate::model::time::Now;
 use crate::supervise::process::schedule::{WakeScheduler, WakeSlot};
-use crate::util::lock::lock;
 
 /// A simulated process. Clones refer to the same process.
 #[derive(Clone)]
@@ -65,28 +65,28 @@ impl SimProcess {
 
     /// Wraps `work` so that it runs as part of this process.
     pub fn run<'a, T>(&self, work: impl Future<Output = T> + Send + 'a) -> ProcessFuture<'a, T> {
-        let slot = lock(&self.state).schedule.allocate_wake_slot();
+        let slot = self.state.lock().schedule.allocate_wake_slot();
         ProcessFuture { process: self.clone(), slot, work: Some(Box::pin(work)) }
     }
 
     /// Stops polling the process's futures until it is resumed. Its clock keeps running.
     pub fn suspend(&self) {
-        lock(&self.state).is_suspended = true;
+        self.state.lock().is_suspended = true;
     }
 
     #[must_use]
     pub fn is_suspended(&self) -> bool {
-        lock(&self.state).is_suspended
+        self.state.lock().is_suspended
     }
 
     /// Stops polling the process's futures permanently.
     pub fn kill(&self) {
-        lock(&self.state).is_killed = true;
+        self.state.lock().is_killed = true;
     }
 
     pub fn resume(&self) {
         let waiting = {
-            let mut state = lock(&self.state);
+            let mut state = self.state.lock();
             state.is_suspended = false;
             std::mem::take(&mut state.waiting)
         };
@@ -96,7 +96,7 @@ impl SimProcess {
     /// Returns the next number from the process's seeded generator.
     #[must_use]
     pub fn random_u64(&self) -> u64 {
-        lock(&self.state).rng.u64(..)
+        self.state.lock().rng.u64(..)
     }
 
     /// Returns the wall-clock time of the current process.
@@ -106,13 +106,13 @@ impl SimProcess {
     }
 
     fn read_clock(&self) -> Now {
-        let (set_at, time) = lock(&self.state).clock;
+        let (set_at, time) = self.state.lock().clock;
         time.after(set_at.elapsed())
     }
 
     /// Sets the wall clock. `time` maps the current reading to the new one.
     pub fn set_clock(&self, time: impl FnOnce(Now) -> Now) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let (set_at, old) = state.clock;
         state.clock = (Instant::now(), time(old.after(set_at.elapsed())));
     }
@@ -189,7 +189,7 @@ impl<T> Future for ProcessFuture<'_, T> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
         {
-            let mut state = lock(&self.process.state);
+            let mut state = self.process.state.lock();
             if state.is_killed {
                 return Poll::Pending;
             }

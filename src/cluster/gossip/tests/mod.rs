@@ -145,8 +145,7 @@ fn saved_member_expires_after_three_days() {
 /// Returns an `(observer, member)` pair for each time that an agent marked a member as failed.
 fn observed_failures(network: &GossipNetwork) -> Vec<(NodeName, NodeName)> {
     let agents = network.agents.iter();
-    let histories =
-        agents.flat_map(|agent| agent.history.iter().map(|entry| (&agent.name, entry)));
+    let histories = agents.flat_map(|agent| agent.history.iter().map(|entry| (&agent.name, entry)));
     let failures = histories.filter(|(_, (_, _, status))| *status == MemberStatus::Failed);
     failures.map(|(observer, (_, member, _))| (observer.clone(), member.clone())).collect()
 }

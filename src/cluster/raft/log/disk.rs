@@ -6,10 +6,11 @@
 use std::io;
 use std::ops::{Bound, Range};
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use fjall::PersistMode;
 use openraft::EntryPayload;
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 
 use crate::raft::error::CorruptionError;
@@ -177,7 +178,7 @@ impl SharedLogDatabase {
         &self,
         operation: impl FnOnce(&LogDatabase) -> io::Result<T>,
     ) -> io::Result<T> {
-        let db = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let db = self.0.read();
         operation(db.as_ref().ok_or_else(log_closed_error)?)
     }
 
@@ -187,7 +188,7 @@ impl SharedLogDatabase {
     }
 
     pub(in crate::raft) fn close(&self) {
-        drop(self.0.write().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.0.write().take());
     }
 
     /// Replaces the database with the result of `operation`, holding the exclusive lock throughout.
@@ -195,7 +196,7 @@ impl SharedLogDatabase {
         &self,
         operation: impl FnOnce(LogDatabase) -> io::Result<LogDatabase>,
     ) -> io::Result<()> {
-        let mut db = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut db = self.0.write();
         *db = Some(operation(db.take().ok_or_else(log_closed_error)?)?);
         Ok(())
     }

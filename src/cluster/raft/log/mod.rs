@@ -26,16 +26,16 @@ pub(in crate::raft) mod disk;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lictor_base::model::limits::{PROPOSED_BYTES_MAX, RAFT_APPEND_BYTES_MAX};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
-use lictor_base::util::lock::lock;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend, RaftLogReader};
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::raft::health::DiskHealth;
@@ -85,7 +85,7 @@ impl LogStore {
         let (log, writer) =
             Self::on_disk_with_unstarted_writer(db, (meta, extent), backend, health);
         let (ended, end) = oneshot::channel();
-        *lock(&log.writer_exit) = Some(end);
+        *log.writer_exit.lock() = Some(end);
         let run = move || {
             writer.run();
             // Dropping `ended` signals that the thread has exited. Even after a panic, this happens
@@ -152,7 +152,7 @@ impl LogStore {
         let flushed = self.flush().await;
         self.shared.lock().is_closed = true;
         self.shared.wake_writer();
-        let end = lock(&self.writer_exit).take();
+        let end = self.writer_exit.lock().take();
         if let Some(end) = end {
             // The log thread signals its exit by dropping the sender, so the receive error is
             // expected.

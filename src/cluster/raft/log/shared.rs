@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-use lictor_base::util::lock::lock;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -31,7 +30,7 @@ pub(in crate::raft) struct SharedLog {
 
 impl SharedLog {
     pub(in crate::raft) fn lock(&self) -> MutexGuard<'_, SharedLogState> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     pub(in crate::raft) fn wake_writer(&self) {

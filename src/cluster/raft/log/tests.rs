@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, mpsc};
 
 use lictor_base::model::limits::RAFT_APPEND_BYTES_MAX;
 use lictor_base::model::name::KvKey;
 use lictor_base::model::time::Now;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::CommandLevel;
 use lictor_state::catalog::command::KvSet;
+use parking_lot::Mutex;
 
 use lictor_state::publish::view_channel;
 use openraft::storage::{IOFlushed, RaftLogStorage};
@@ -111,7 +111,7 @@ struct RecordingBackend(Arc<Mutex<(DurableMarks, Vec<&'static str>)>>);
 
 impl RecordingBackend {
     fn record(&self, operation: &'static str) {
-        lock(&self.0).1.push(operation);
+        self.0.lock().1.push(operation);
     }
 }
 
@@ -129,10 +129,10 @@ impl LogBackend for RecordingBackend {
         Ok(())
     }
     fn watermark(&self) -> DurableMarks {
-        lock(&self.0).0.clone()
+        self.0.lock().0.clone()
     }
     fn write_watermark(&mut self, marks: DurableMarks) -> io::Result<()> {
-        lock(&self.0).0 = marks;
+        self.0.lock().0 = marks;
         self.record("note");
         Ok(())
     }
@@ -151,7 +151,7 @@ fn watermark_is_never_ahead_of_log() {
     let mut writer = LogWriter::new(Arc::default(), recorder.clone(), health, 0..0);
     let mut execute = |operation| {
         writer.execute(operation).unwrap();
-        std::mem::take(&mut lock(&recorder.0).1).join(" ")
+        std::mem::take(&mut recorder.0.lock().1).join(" ")
     };
     let [last, purged] = [2, 5].map(|index| command_entry(index).log_id);
     assert_eq!(execute(LogOperation::Truncate(3, Some(last))), "note sync truncate");

@@ -6,8 +6,8 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -142,14 +142,13 @@ impl<J: LogBackend> LogWriter<J> {
                 return None;
             }
             let Some((wait, operation)) = self.next_maintenance_operation() else {
-                state = shared.wake_writer.wait(state).unwrap_or_else(PoisonError::into_inner);
+                shared.wake_writer.wait(&mut state);
                 continue;
             };
             if wait.is_zero() {
                 return Some(operation);
             }
-            let waited = shared.wake_writer.wait_timeout(state, wait);
-            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            shared.wake_writer.wait_for(&mut state, wait);
         }
     }
 

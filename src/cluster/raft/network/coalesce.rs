@@ -4,12 +4,12 @@
 //! which doubles the calls of a single writer. The leader therefore holds such a request briefly,
 //! and drops it if a later one supersedes it. This does not affect when an entry is committed.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, stream};
-use lictor_base::util::lock::lock;
 use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use crate::raft::types::TypeConfig;
@@ -26,7 +26,7 @@ impl CommitCoalescer {
     /// Suspends the delay, because a follower waits for the commit index before it responds to a
     /// request that it has forwarded.
     pub(in crate::raft) fn record_forwarded_request(&self) {
-        *lock(&self.last_forwarded) = Some(Instant::now());
+        *self.last_forwarded.lock() = Some(Instant::now());
     }
 
     pub(super) fn coalesce<S: Stream<Item = Request> + Unpin>(
@@ -39,7 +39,7 @@ impl CommitCoalescer {
                 let mut request = requests.next().await?;
                 if request.entries.is_empty()
                     && is_within(appended[0], BURST_TIME)
-                    && !is_within(*lock(&coalescer.last_forwarded), SUSPENSION_TIME)
+                    && !is_within(*coalescer.last_forwarded.lock(), SUSPENSION_TIME)
                     && let Ok(Some(later)) = timeout(DELAY_MAX, requests.next()).await
                 {
                     request = later;

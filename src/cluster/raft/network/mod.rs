@@ -18,7 +18,6 @@ use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, stream_append_sequential};
 
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::Catalog;
 use lictor_state::cluster::{RpcCall, RpcError, RpcLane, RpcMethod, RpcTransport};
 use openraft::raft::{
@@ -330,7 +329,7 @@ impl PeerConnection {
         let Snapshot { meta, snapshot: data } = snapshot;
         self.check_can_store(&data.catalog).await.map_err(|error| to_rpc_error(&error))?;
         let last = meta.last_log_id.map_or(0, |last| last.index);
-        lock(&self.network.transfers).insert(self.target.0, last);
+        self.network.transfers.lock().insert(self.target.0, last);
         let mut reader = data.reader();
         let mut number = 0;
         loop {

@@ -7,7 +7,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
-use lictor_base::util::lock::lock;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, sleep};
@@ -58,7 +57,7 @@ impl RaftNode {
 
     /// Spawns the tasks that outlive restarts of openraft.
     pub(super) fn spawn_background_tasks(&self) {
-        let mut tasks = lock(&self.inner.tasks);
+        let mut tasks = self.inner.tasks.lock();
         tasks.spawn(in_current_sim_process(supervise_consensus(Arc::downgrade(&self.inner))));
         tasks.spawn(in_current_sim_process(poll_peer_statuses(Arc::downgrade(&self.inner))));
         tasks.spawn(in_current_sim_process(record_leader_contact(Arc::downgrade(&self.inner))));
@@ -76,10 +75,10 @@ impl RaftNode {
     async fn restart_consensus(&self) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
         let path =
-            lock(&inner.data_dir).as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
+            inner.data_dir.lock().as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
         let stopped = self.consensus().stop().await;
         stopped.map_err(|source| RaftNodeError::MirrorWrite { path, source })?;
-        let Some(data_dir) = lock(&inner.data_dir).clone() else { return Ok(()) };
+        let Some(data_dir) = inner.data_dir.lock().clone() else { return Ok(()) };
         inner.health.clear_failure();
         let storage = open_storage_async(data_dir, &inner.health).await?;
         inner.contact.reset_leader_commit_index();

@@ -10,14 +10,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::try_join_all;
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::{ProposeError, RaftPeer, RpcError, RpcMethod};
 use openraft::errors::{InitializeError, RaftError};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::raft::network::PeerNetwork;
@@ -81,7 +80,7 @@ impl ClusterBootstrapper {
         let bootstrap_error =
             |reason: String| ProposeError::Peers(format!("cannot bootstrap a cluster: {reason}"));
         {
-            let mut phase = lock(&self.state);
+            let mut phase = self.state.lock();
             if let BootstrapPhase::Promised { initiator, .. } = &*phase
                 && !servers.iter().any(|server| server.id == *initiator)
             {
@@ -109,7 +108,7 @@ impl ClusterBootstrapper {
         });
         let promised = try_join_all(requests).await;
         {
-            let mut phase = lock(&self.state);
+            let mut phase = self.state.lock();
             if *phase != BootstrapPhase::CollectingPromises {
                 return Err(bootstrap_error("another server is bootstrapping one".to_owned()));
             }
@@ -149,7 +148,7 @@ impl ClusterBootstrapper {
         let name = &self.local_node.name;
         match message {
             BootstrapMessage::Yield => {
-                let mut phase = lock(&self.state);
+                let mut phase = self.state.lock();
                 let cluster = self.network.cluster.id();
                 if *phase == BootstrapPhase::Bootstrapped || cluster == Some(self.network.local_id)
                 {
@@ -204,7 +203,7 @@ impl ClusterBootstrapper {
     /// Records a call from another cluster, and returns whether to log it. Each cluster is logged
     /// once, up to `FOREIGN_CLUSTERS_MAX` clusters.
     fn note_foreign_cluster_if_new(&self, cluster: u64) -> bool {
-        let mut clusters = lock(&self.foreign_clusters);
+        let mut clusters = self.foreign_clusters.lock();
         clusters.len() < FOREIGN_CLUSTERS_MAX && clusters.insert(cluster)
     }
 
@@ -234,7 +233,7 @@ impl ClusterBootstrapper {
         let name = &self.local_node.name;
         loop {
             let (other, address) = {
-                let mut phase = lock(&self.state);
+                let mut phase = self.state.lock();
                 let (other, address) = match &*phase {
                     BootstrapPhase::Promised { initiator, address } if *initiator != cluster => {
                         (*initiator, *address)
@@ -274,7 +273,7 @@ impl ClusterBootstrapper {
                 let reason = "has promised to bootstrap a cluster with server";
                 refused_error(format!("{name} {reason} {other}, which does not yield: {error}"))
             })?;
-            let mut phase = lock(&self.state);
+            let mut phase = self.state.lock();
             if *phase == (BootstrapPhase::Promised { initiator: other, address }) {
                 *phase = BootstrapPhase::Idle;
             }

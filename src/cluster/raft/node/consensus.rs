@@ -1,15 +1,15 @@
 //! Starts and stops an openraft instance and its helper tasks.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
 
 use lictor_base::supervise::in_current_sim_process;
-use lictor_base::util::lock::lock;
 use lictor_state::publish::ViewPublisher;
 use openraft::StorageHelper;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::metrics::RaftServerMetrics;
 use openraft::{RaftMetrics, ServerState};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -115,7 +115,7 @@ impl Consensus {
         // Mark this openraft instance as stopped, so that requests for the leader wait for its
         // replacement.
         self.stopped.cancel();
-        let mut tasks = std::mem::take(&mut *lock(&self.tasks));
+        let mut tasks = std::mem::take(&mut *self.tasks.lock());
         tasks.shutdown().await;
         let _ = self.raft.shutdown().await;
         self.wait_for_state_machine_exit().await;
@@ -153,7 +153,7 @@ impl Consensus {
 
     /// Spawns a task that is aborted when this openraft instance stops.
     pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        lock(&self.tasks).spawn(in_current_sim_process(task));
+        self.tasks.lock().spawn(in_current_sim_process(task));
     }
 
     /// Returns a future that completes once the vote, the role or the leader differs from now. It
@@ -194,7 +194,7 @@ impl Consensus {
         if self.raft.shutdown().await.is_err() {
             tracing::warn!("Raft had already stopped before the shutdown");
         }
-        lock(&self.tasks).abort_all();
+        self.tasks.lock().abort_all();
         let closed = self.mirror_writer.close().await;
         self.log.close().await;
         closed

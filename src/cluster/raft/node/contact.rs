@@ -1,13 +1,12 @@
 //! Tracks contact with the leader. After a restart, hides the catalog from readers until it has
 //! caught up with the leader.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use lictor_base::util::lock::lock;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -105,7 +104,7 @@ impl ContactTracker {
     /// Publishing earlier could show readers older data than before a restart. If no leader
     /// appears, a server with stored state publishes it after `LEADERLESS_PUBLISH_DELAY`.
     pub(super) fn schedule_catalog_publication(&self, consensus: &Consensus, has_state: bool) {
-        *lock(&self.publish_deadline) =
+        *self.publish_deadline.lock() =
             has_state.then(|| Instant::now() + LEADERLESS_PUBLISH_DELAY);
         self.publish_catalog_when_caught_up(consensus);
     }
@@ -118,7 +117,7 @@ impl ContactTracker {
         let raft = consensus.raft.clone();
         let metrics_rx = consensus.metrics_rx.clone();
         let mut committed = self.committed.subscribe();
-        let deadline = *lock(&self.publish_deadline);
+        let deadline = *self.publish_deadline.lock();
         consensus.spawn(async move {
             let mut ticks = tokio::time::interval(CATCH_UP_POLL_INTERVAL);
             loop {

@@ -7,10 +7,9 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Mutex;
 
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::CommandLevel;
+use parking_lot::Mutex;
 
 use crate::raft::data_dir::write_file_atomic;
 use crate::raft::types::StoredMembership;
@@ -51,8 +50,8 @@ impl PeerCommandLevels {
     pub(super) fn pending_save(&self) -> Option<impl FnOnce() + use<>> {
         let data_dir = self.data_dir.clone()?;
         let known: BTreeMap<u64, CommandLevel> =
-            lock(&self.queried).iter().filter_map(|(id, level)| Some((*id, (*level)?))).collect();
-        let mut saved = lock(&self.saved);
+            self.queried.lock().iter().filter_map(|(id, level)| Some((*id, (*level)?))).collect();
+        let mut saved = self.saved.lock();
         if known.iter().all(|(id, level)| saved.get(id) == Some(level)) {
             return None;
         }
@@ -68,7 +67,7 @@ impl PeerCommandLevels {
     /// Returns whether the server has been asked which version of the command set it supports,
     /// successfully or not.
     pub(super) fn was_queried(&self, id: u64) -> bool {
-        lock(&self.queried).contains_key(&id)
+        self.queried.lock().contains_key(&id)
     }
 
     /// Records which version of the command set server `id` supports, and forgets the servers that
@@ -79,8 +78,8 @@ impl PeerCommandLevels {
         level: Option<CommandLevel>,
         members: &StoredMembership,
     ) {
-        let saved = lock(&self.saved).get(&id).copied();
-        let mut levels = lock(&self.queried);
+        let saved = self.saved.lock().get(&id).copied();
+        let mut levels = self.queried.lock();
         levels.retain(|id, _| members.get_node(id).is_some());
         let stored = levels.entry(id).or_default();
         *stored = level.or(*stored).or(saved);
@@ -94,7 +93,7 @@ impl PeerCommandLevels {
         mut levels: BTreeMap<u64, CommandLevel>,
         members: &StoredMembership,
     ) {
-        let mut relayed = lock(&self.relayed);
+        let mut relayed = self.relayed.lock();
         relayed.retain(|id, _| members.get_node(id).is_some());
         levels.retain(|_, level| *level >= CommandLevel::FLOOR);
         relayed.insert(id, levels);
@@ -102,16 +101,16 @@ impl PeerCommandLevels {
 
     /// Returns the level that each peer last reported to this server, also before a restart.
     pub(super) fn direct_levels(&self) -> BTreeMap<u64, CommandLevel> {
-        let mut levels = lock(&self.saved).clone();
-        levels.extend(lock(&self.queried).iter().filter_map(|(id, level)| Some((*id, (*level)?))));
+        let mut levels = self.saved.lock().clone();
+        levels.extend(self.queried.lock().iter().filter_map(|(id, level)| Some((*id, (*level)?))));
         levels
     }
 
     /// Returns the level of server `id`. If that server has never responded to this one, returns
     /// the lowest level that another server reports for it.
     fn level_of(&self, id: u64) -> Option<CommandLevel> {
-        let direct = lock(&self.queried).get(&id).copied().flatten();
-        direct.or_else(|| lock(&self.relayed).values().filter_map(|it| it.get(&id).copied()).min())
+        let direct = self.queried.lock().get(&id).copied().flatten();
+        direct.or_else(|| self.relayed.lock().values().filter_map(|it| it.get(&id).copied()).min())
     }
 
     /// Returns the highest level that this server and all `peers` of known version support.
@@ -157,7 +156,7 @@ mod tests {
             assert!(!levels.was_queried(2));
             levels.record_level(2, reported, &StoredMembership::default());
             let is_saved = levels.pending_save().map(|save| save()).is_some();
-            (lock(&levels.queried)[&2], is_saved)
+            (levels.queried.lock()[&2], is_saved)
         };
         let old = Some(CommandLevel::FLOOR);
         let new = Some(CommandLevel::CURRENT);

@@ -53,8 +53,8 @@ pub(in crate::raft) mod test_hooks;
 
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -64,7 +64,6 @@ use lictor_base::model::principal::Principal;
 use lictor_base::model::report::recent_changes::Author;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
-use lictor_base::util::lock::lock;
 use lictor_state::acl::TokenResolver;
 use lictor_state::audit::Auditor;
 use lictor_state::catalog::{Command, CommandLevel, Reply};
@@ -74,6 +73,7 @@ use lictor_state::cluster::{
 };
 use lictor_state::publish::ViewPublisher;
 use openraft::RaftMetrics;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -290,14 +290,14 @@ impl RaftNode {
         let inner = &self.inner;
         inner.is_stopping.store(true, Ordering::Release);
         let path =
-            lock(&inner.data_dir).as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
+            inner.data_dir.lock().as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
         let stop = Box::pin(async {
             let _guard = inner.restart_lock.lock().await;
-            lock(&inner.tasks).abort_all();
+            inner.tasks.lock().abort_all();
             let closed = self.consensus().stop().await;
             // Unlock the data dir. If shutdown timed out, this line is not reached and the data dir
             // stays locked, because a thread may still be writing to it.
-            drop(lock(&inner.data_dir).take());
+            drop(inner.data_dir.lock().take());
             closed
         });
         let bytes =
@@ -347,7 +347,7 @@ impl RaftNode {
             heartbeat_interval: consensus.timing.heartbeat_interval(),
             is_disk_full: inner.health.is_disk_full(),
             reports: inner.monitor.reports(),
-            findings: lock(&inner.progress).problems().clone(),
+            findings: inner.progress.lock().problems().clone(),
         }
     }
 
@@ -369,7 +369,7 @@ impl RaftNode {
         let writes = self.inner.writes.read();
         let at = Instant::now();
         let now = (self.inner.clock)();
-        lock(&self.inner.progress).observe(&ProgressSample { cluster, own, writes, at, now });
+        self.inner.progress.lock().observe(&ProgressSample { cluster, own, writes, at, now });
     }
 
     fn consensus(&self) -> Arc<Consensus> {

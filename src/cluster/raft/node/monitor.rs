@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::spawn_blocking;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::{Command, CommandLevel};
 use lictor_state::cluster::{PeerReport, ProposeError, RpcError, RpcMethod};
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -80,7 +80,7 @@ impl PeerMonitor {
             // Do not wait for the disk, which may stall for longer than the reports stay valid.
             drop(spawn_blocking(save));
         }
-        let mut reports = lock(&self.reports);
+        let mut reports = self.reports.lock();
         for report in responses.into_iter().flatten() {
             reports.retain(|(old, _)| old.id != report.id);
             reports.push((report, Instant::now()));
@@ -92,20 +92,20 @@ impl PeerMonitor {
     /// Returns the other servers' status reports that are newer than `REPORT_AGE_MAX`, sorted by
     /// Raft ID.
     pub(super) fn reports(&self) -> Vec<PeerReport> {
-        let reports = lock(&self.reports);
+        let reports = self.reports.lock();
         let fresh = reports.iter().filter(|(_, at)| at.elapsed() < REPORT_AGE_MAX);
         fresh.map(|(report, _)| report.clone()).collect()
     }
 
     /// Returns for how long the leader of `term` has had no quorum, or zero if it has one.
     pub(super) fn time_since_leader_lost_quorum(&self, term: u64) -> Duration {
-        let loss = lock(&self.quorum_loss).filter(|loss| loss.term == term);
+        let loss = self.quorum_loss.lock().filter(|loss| loss.term == term);
         loss.map_or(Duration::ZERO, |loss| loss.age.saturating_add(loss.reported_at.elapsed()))
     }
 
     /// Records that the leader has just proven that it has a quorum.
     pub(super) fn clear_leader_quorum_loss(&self) {
-        *lock(&self.quorum_loss) = None;
+        *self.quorum_loss.lock() = None;
     }
 
     /// Returns the level that each peer last reported to this server.
@@ -129,7 +129,7 @@ impl PeerMonitor {
     /// Returns the longest heartbeat and election timeouts that this server or any voter requires.
     pub(super) fn timeouts_for_slowest_voter(&self, consensus: &Consensus) -> RaftTiming {
         let members = consensus.metrics().membership_config;
-        let reports = lock(&self.reports);
+        let reports = self.reports.lock();
         let voters = reports.iter().map(|(report, _)| report);
         let voters = voters.filter(|report| members.voter_ids().any(|voter| voter == report.id));
         let others = voters.map(|report| RaftTiming::new(report.pace)).max();
@@ -208,7 +208,7 @@ impl PeerMonitor {
                 let term = before.current_term;
                 let age = report.last_contact;
                 let loss = QuorumLoss { term, age, reported_at: Instant::now() };
-                *lock(&self.quorum_loss) = (!age.is_zero()).then_some(loss);
+                *self.quorum_loss.lock() = (!age.is_zero()).then_some(loss);
             }
             let round_trip = measure_round_trip(&self.network, server, response_time).await;
             self.timing.record_round_trip(server.0, round_trip);

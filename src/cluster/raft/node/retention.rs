@@ -6,12 +6,12 @@
 //! snapshot before the first had arrived.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_base::util::lock::lock;
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use parking_lot::Mutex;
 
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
 use crate::raft::types::{Raft, TypeConfig};
@@ -86,7 +86,7 @@ fn compute_purge_bounds(
         let others = matched.iter().filter(|(id, _)| **id != metrics.id);
         let others = others
             .map(|(id, match_index)| (*id, match_index.map_or(0, |match_index| match_index.index)));
-        min_follower_index(&others.collect(), &mut lock(transfers))
+        min_follower_index(&others.collect(), &mut transfers.lock())
     });
     PurgeBounds { snapshot, tail, followers, limit }
 }

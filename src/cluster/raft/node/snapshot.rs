@@ -1,10 +1,9 @@
 //! Reassembles a snapshot from the chunks that the leader sends.
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::RpcError;
+use parking_lot::Mutex;
 
 use crate::raft::network::message::SnapshotChunk;
 use crate::raft::node::rpc_handler::refused_error;
@@ -32,7 +31,7 @@ impl SnapshotReceiver {
         &self,
         chunk: &SnapshotChunk,
     ) -> Result<Option<CatalogSnapshot>, RpcError> {
-        let mut partial = lock(&self.partial);
+        let mut partial = self.partial.lock();
         let mut snapshot = partial.take();
         if chunk.number == 0 {
             let vote = chunk.vote;

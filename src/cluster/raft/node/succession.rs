@@ -7,13 +7,12 @@
 //! A superseded server exchanges only status reports with its peers, so it counts for no quorum.
 
 use std::io;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::model::name::NodeName;
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::{LineageReport, PeerReport, ProposeError, RaftPeer};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::raft::lineage::{Lineage, LineageStore, Successor};
@@ -92,7 +91,7 @@ impl RaftNode {
             || QUORUM_GAP_MAX <= inner.leader_contact_status().last_contact;
         let reports = inner.monitor.reports();
         let age = reports.iter().map(reported_quorum_age).fold(inner.quorum_age.get(), Ord::max);
-        *lock(&inner.quorum_age.0) = (!is_lost).then(|| (age, Instant::now()));
+        *inner.quorum_age.0.lock() = (!is_lost).then(|| (age, Instant::now()));
     }
 
     /// Returns the cluster of `server` if it is a successor that this cluster does not ignore.
@@ -185,7 +184,7 @@ pub(super) struct QuorumAge(Mutex<Option<(Duration, Instant)>>);
 
 impl QuorumAge {
     fn get(&self) -> Duration {
-        lock(&self.0).map_or(Duration::ZERO, |(age, at)| age.saturating_add(at.elapsed()))
+        self.0.lock().map_or(Duration::ZERO, |(age, at)| age.saturating_add(at.elapsed()))
     }
 }
 

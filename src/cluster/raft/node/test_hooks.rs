@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::Proposer as _;
 
 use crate::raft::node::RaftNode;
@@ -40,7 +39,7 @@ impl RaftTestHooks<'_> {
     /// Returns whether this server is sending a snapshot to a peer.
     #[must_use]
     pub fn is_sending_snapshot(&self) -> bool {
-        !lock(&self.0.inner.network.transfers).is_empty()
+        !self.0.inner.network.transfers.lock().is_empty()
     }
 
     /// Returns whether a membership change is in progress, so that both the old and the new voters

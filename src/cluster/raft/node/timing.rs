@@ -6,11 +6,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::time::Duration;
 
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcError, RpcMethod};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::raft::config::RaftTiming;
@@ -33,11 +32,11 @@ impl TimingEstimator {
     }
 
     pub(super) fn set_timing_min(&self, timing: RaftTiming) {
-        *lock(&self.timing_min) = timing;
+        *self.timing_min.lock() = timing;
     }
 
     pub(super) fn record_round_trip(&self, server: u64, round_trip: Duration) {
-        let mut samples = lock(&self.round_trips);
+        let mut samples = self.round_trips.lock();
         let samples = samples.entry(server).or_default();
         samples.push_front(round_trip);
         samples.truncate(ROUND_TRIP_SAMPLES);
@@ -48,13 +47,13 @@ impl TimingEstimator {
         let others = voters.voter_ids().filter(|voter| *voter != self.local_id);
         let round_trip = self.longest_round_trip(others);
         RaftTiming::for_latency(round_trip, consensus.log.write_latency())
-            .max(*lock(&self.timing_min))
+            .max(*self.timing_min.lock())
     }
 
     /// Returns the round-trip time to the most distant of `servers`. Each server's minimum is used,
     /// because slower responses reflect its load rather than its distance.
     fn longest_round_trip(&self, servers: impl Iterator<Item = u64>) -> Duration {
-        let samples = lock(&self.round_trips);
+        let samples = self.round_trips.lock();
         let measured = servers.filter_map(|server| samples.get(&server));
         let shortest =
             measured.filter(|times| 1 < times.len()).filter_map(|times| times.iter().min());

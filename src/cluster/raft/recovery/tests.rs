@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::accept::ConnectionLimiter;
@@ -13,6 +13,7 @@ use lictor_state::catalog::Command;
 use lictor_state::catalog::command::KvSet;
 use lictor_state::cluster::{ProposeError, Proposer as _, RaftPeer, RpcHandler};
 use lictor_state::publish::{ViewReader, view_channel};
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -101,7 +102,7 @@ impl TestNetwork {
         };
         let serving =
             serve_streams(self.network.listen(address), handler, options, CancellationToken::new());
-        self.server_tasks.lock().unwrap().spawn(serving);
+        self.server_tasks.lock().spawn(serving);
     }
 }
 

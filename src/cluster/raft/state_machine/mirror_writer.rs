@@ -6,12 +6,12 @@
 //! snapshot is reported to openraft, which allows the log to be purged up to that point.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::supervise::spawn_blocking;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::reply::Changes;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -106,13 +106,13 @@ impl MirrorWriter {
 
     /// Returns the most recently applied state.
     pub(in crate::raft) fn latest_applied_state(&self) -> Replica {
-        lock(&self.pending).state.clone()
+        self.pending.lock().state.clone()
     }
 
     /// Closes the catalog database without flushing it, as a power loss would. Returns the fjall
     /// sequence number of the first write batch that was not synced.
     pub(in crate::raft) fn simulate_power_loss(&self) -> u64 {
-        drop(lock(&self.mirror).take());
+        drop(self.mirror.lock().take());
         self.first_unsynced_seqno.load(std::sync::atomic::Ordering::Relaxed)
     }
 
@@ -124,7 +124,7 @@ impl MirrorWriter {
         entries: u64,
         bytes: usize,
     ) {
-        let mut pending = lock(&self.pending);
+        let mut pending = self.pending.lock();
         pending.dirty.mark_changed_rows(changes, &state, &self.health);
         let index = state.position.applied.map_or(0, |applied| applied.index);
         let size =
@@ -154,7 +154,7 @@ impl MirrorWriter {
         let (tail_bytes, bytes_max) = self.retention_bytes;
         // If disk space is low, do not retain extra entries for a lagging server.
         let bytes_max = if self.health.has_free_space(bytes_max) { bytes_max } else { tail_bytes };
-        let pending = lock(&self.pending);
+        let pending = self.pending.lock();
         (
             pending.sizes.purge_index_retaining_bytes(tail_bytes),
             pending.sizes.purge_index_retaining_bytes(bytes_max),
@@ -198,7 +198,7 @@ impl MirrorWriter {
             return result;
         }
         let writer = Arc::clone(self);
-        let close = spawn_blocking(move || drop(lock(&writer.mirror).take()));
+        let close = spawn_blocking(move || drop(writer.mirror.lock().take()));
         close.await.map_err(io::Error::other)?;
         result
     }
@@ -220,7 +220,7 @@ impl MirrorWriter {
             // Let changes accumulate until the deadline, unless a flush becomes due earlier.
             let end = next_flush_at.max(Instant::now() + FLUSH_DELAY);
             let _ = tokio::time::timeout_at(end, self.flush_due.notified()).await;
-            let bytes = u64::try_from(lock(&self.pending).bytes).unwrap_or(u64::MAX);
+            let bytes = u64::try_from(self.pending.lock().bytes).unwrap_or(u64::MAX);
             next_flush_at = Instant::now() + Duration::from_secs(bytes / FLUSH_BYTES_PER_SECOND);
             if self.flush().await.is_err() {
                 return;
@@ -236,7 +236,7 @@ impl MirrorWriter {
         loop {
             self.compaction_due.notified().await;
             tokio::time::sleep(COMPACT_DELAY).await;
-            let is_quiet = std::mem::take(&mut lock(&self.pending).recent_bytes) <= QUIET_BYTES_MAX;
+            let is_quiet = std::mem::take(&mut self.pending.lock().recent_bytes) <= QUIET_BYTES_MAX;
             if self.compact(is_quiet).await.is_err() {
                 return;
             }
@@ -251,7 +251,7 @@ impl MirrorWriter {
     }
 
     fn reset_counters_if_purge_due(&self) -> bool {
-        let mut pending = lock(&self.pending);
+        let mut pending = self.pending.lock();
         let should_purge = self.should_purge_log(&pending);
         if should_purge {
             pending.entries_in_log = 0;
@@ -267,12 +267,12 @@ impl MirrorWriter {
         F: FnOnce(&Self, CatalogMirror) -> io::Result<CatalogMirror> + Send + 'static,
     {
         if !self.is_on_disk {
-            lock(&self.pending).take_dirty_rows();
+            self.pending.lock().take_dirty_rows();
             return self.health.failure().map_or(Ok(()), |reason| Err(io::Error::other(reason)));
         }
         let writer = Arc::clone(self);
         let locked = move || {
-            let mut slot = lock(&writer.mirror);
+            let mut slot = writer.mirror.lock();
             // Check for a disk failure while holding the lock. A failed operation leaves `None` in
             // `mirror`, and without this check the code below would treat that as "nothing to
             // write" and report success.
@@ -280,7 +280,7 @@ impl MirrorWriter {
                 return Err(io::Error::other(reason));
             }
             let Some(mirror) = slot.take() else {
-                lock(&writer.pending).take_dirty_rows();
+                writer.pending.lock().take_dirty_rows();
                 return Ok(());
             };
             let mirror = catch_io_panic(|| operation(&writer, mirror)).inspect_err(|error| {
@@ -302,7 +302,7 @@ impl MirrorWriter {
 
     fn write_pending(&self, mirror: CatalogMirror) -> io::Result<CatalogMirror> {
         let (state, dirty) = {
-            let mut pending = lock(&self.pending);
+            let mut pending = self.pending.lock();
             let dirty = pending.take_dirty_rows();
             (pending.state.clone(), dirty)
         };

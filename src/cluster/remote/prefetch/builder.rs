@@ -1,16 +1,16 @@
 //! Implements the server side of prefetching: selects an agent's services, and divides their changes
 //! into pages.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use lictor_base::model::limits::{PREFETCH_PAGE_BYTES, RPC_BODY_BYTES_MAX};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
-use lictor_base::util::lock::lock;
 use lictor_state::acl::CatalogRules;
 use lictor_state::catalog::View;
 use lictor_state::catalog::digest::Digest;
 use lictor_state::catalog::state::ServiceEntry;
+use parking_lot::Mutex;
 
 use crate::remote::message::encode_message;
 use crate::remote::pack::{PackCache, PackKind};
@@ -106,7 +106,7 @@ impl PageBuilder {
     fn select(&self, view: &View, request: &PrefetchRequest) -> Arc<Selection> {
         let revision = view.discovery_revision();
         let &PrefetchRequest { ref rules, instances_max, .. } = request;
-        if let Some(last) = &*lock(&self.last_selection)
+        if let Some(last) = &*self.last_selection.lock()
             && (last.revision, last.instances_max, &last.rules) == (revision, instances_max, rules)
         {
             return Arc::clone(last);
@@ -121,7 +121,7 @@ impl PageBuilder {
         let digest = services.iter().map(|(_, service)| service.digest()).sum();
         let rules = rules.clone();
         let selection = Selection { rules, instances_max, revision, services, cutoff, digest };
-        Arc::clone(lock(&self.last_selection).insert(Arc::new(selection)))
+        Arc::clone(self.last_selection.lock().insert(Arc::new(selection)))
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::util::backoff::Backoff;
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcCall, RpcError, RpcMethod, RpcTransport};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -85,7 +85,7 @@ impl ServerRoute {
     /// Returns the servers, sorted by address.
     #[must_use]
     pub(super) fn servers(&self) -> Vec<SocketAddr> {
-        let mut servers = lock(&self.shared.state).servers.clone();
+        let mut servers = self.shared.state.lock().servers.clone();
         servers.sort_unstable();
         servers
     }
@@ -127,7 +127,7 @@ impl ServerRoute {
     /// Returns the error of the latest call, if no server is reachable.
     #[must_use]
     pub fn outage_reason(&self) -> Option<String> {
-        lock(&self.shared.state).last_error.clone()
+        self.shared.state.lock().last_error.clone()
     }
 
     /// Waits until a call has failed since the last wait. Only one task may wait.
@@ -160,7 +160,7 @@ impl ServerRoute {
     }
 
     pub(super) fn has_lost_all_servers(&self) -> bool {
-        lock(&self.shared.state).all_lost_since.is_some()
+        self.shared.state.lock().all_lost_since.is_some()
     }
 
     /// Returns `normal_timeout` minus the time for which all servers have been unreachable.
@@ -170,7 +170,7 @@ impl ServerRoute {
     /// below `OUTAGE_TIMEOUT`, so that a request can still reach a server that has recovered.
     #[must_use]
     pub fn timeout_adjusted_for_outage(&self, normal_timeout: Duration) -> Duration {
-        let outage = lock(&self.shared.state).outage_duration().unwrap_or_default();
+        let outage = self.shared.state.lock().outage_duration().unwrap_or_default();
         normal_timeout.saturating_sub(outage).max(normal_timeout.min(OUTAGE_TIMEOUT))
     }
 
@@ -188,7 +188,7 @@ impl ServerRoute {
         let mut reason = "no server is known".to_owned();
         let mut backoff = Backoff::new(RETRY_DELAY, RETRY_DELAY_MAX);
         loop {
-            let is_lost = fail_fast && lock(&self.shared.state).should_fail_fast();
+            let is_lost = fail_fast && self.shared.state.lock().should_fail_fast();
             let time_limit = if is_lost { time_limit.min(OUTAGE_TIMEOUT) } else { time_limit };
             let deadline = started + time_limit;
             match timeout_at(deadline, attempt()).await {
@@ -227,7 +227,7 @@ impl ServerRoute {
     }
 
     fn update_state(&self, update: impl FnOnce(&mut RouteState)) {
-        let mut state = lock(&self.shared.state);
+        let mut state = self.shared.state.lock();
         update(&mut state);
         if state.servers.iter().any(|server| !state.lost.contains_key(server)) {
             state.all_lost_since = None;

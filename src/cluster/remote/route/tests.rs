@@ -71,7 +71,7 @@ impl FakeServers {
     }
 
     fn set_behavior(&self, behavior: ServerBehavior) {
-        *lock(&self.0) = behavior;
+        *self.0.lock() = behavior;
     }
 
     async fn call_current(&self, route: &ServerRoute) -> Result<Bytes, RpcError> {
@@ -93,7 +93,7 @@ impl FakeServers {
 
 impl RpcTransport for FakeServers {
     fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
-        let behavior = *lock(&self.0);
+        let behavior = *self.0.lock();
         Box::pin(async move {
             let reason = String::new();
             match behavior {

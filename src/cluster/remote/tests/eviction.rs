@@ -19,7 +19,7 @@ impl TestClientAgent {
 async fn forwarded_query_costs_one_call() {
     let cluster = large_services::cluster_with_instances(20);
     let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(100)).await;
-    agent.cache.shared.state.lock().unwrap().bytes_max = 25_000;
+    agent.cache.shared.state.lock().bytes_max = 25_000;
     assert!(!agent.answers_locally("web").await);
     let before = cluster.call_count();
     for _ in 0..10 {
@@ -82,7 +82,7 @@ async fn large_service_is_forwarded_until_another_is_unused_or_the_servers_fail(
     }
     let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(100)).await;
     // Two of the services fit.
-    agent.cache.shared.state.lock().unwrap().bytes_max = 120_000;
+    agent.cache.shared.state.lock().bytes_max = 120_000;
     let is_cached = async |name| agent.answers_locally(name).await;
     for round in 0..15 {
         assert!(is_cached("a").await && is_cached("b").await && !is_cached("c").await);
@@ -106,7 +106,7 @@ async fn large_service_is_forwarded_until_another_is_unused_or_the_servers_fail(
 async fn large_service_without_a_prefetched_copy_stays_forwarded_in_an_outage() {
     let cluster = large_services::cluster_with_instances(20);
     let agent = cluster.start_agent(None, Now(0));
-    agent.cache.shared.state.lock().unwrap().bytes_max = 25_000;
+    agent.cache.shared.state.lock().bytes_max = 25_000;
     for (is_up, seconds) in [(true, 5), (false, 5), (false, 700), (false, 0)] {
         cluster.set_servers_up(is_up);
         let outcome = agent.cache.subscribe(&service_key("web")).await;
@@ -120,7 +120,7 @@ async fn large_service_without_a_prefetched_copy_stays_forwarded_in_an_outage() 
 async fn forwarded_service_is_cached_after_it_has_shrunk() {
     let cluster = large_services::cluster_with_instances(20);
     let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(100)).await;
-    agent.cache.shared.state.lock().unwrap().bytes_max = 25_000;
+    agent.cache.shared.state.lock().bytes_max = 25_000;
     let key = service_key("web");
     assert_eq!(agent.cache.subscribe(&key).await, Ok(SubscribeOutcome::TooLarge));
     for node in 5..20 {
@@ -142,7 +142,7 @@ async fn outage_displaces_few_large_services_and_none_that_the_prefetch_lacks() 
     }
     let agent = cluster.start_prefetching_agent(None, prefetch::scope_with_limit(110)).await;
     // All but one of the services fit.
-    agent.cache.shared.state.lock().unwrap().bytes_max = 260_000;
+    agent.cache.shared.state.lock().bytes_max = 260_000;
     let mut misses = Vec::new();
     for is_up in [true, true, false, false, false, false] {
         cluster.set_servers_up(is_up);

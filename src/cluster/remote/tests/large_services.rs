@@ -23,7 +23,7 @@ impl TestClientAgent {
             nodes.iter_mut().for_each(clear_check_revisions);
             nodes
         };
-        assert_eq!(list(&self.cache.reader().load()), list(&cluster.catalog.lock().unwrap()));
+        assert_eq!(list(&self.cache.reader().load()), list(&cluster.catalog.lock()));
     }
 }
 
@@ -115,7 +115,7 @@ fn cluster_with_incompressible_services() -> Arc<FakeCluster> {
 #[tokio::test(start_paused = true)]
 async fn delayed_download_is_reported_and_includes_the_changes_meanwhile() {
     let cluster = cluster_with_incompressible_services();
-    *cluster.prefetch_pause.lock().unwrap() = Duration::from_secs(10);
+    *cluster.prefetch_pause.lock() = Duration::from_secs(10);
     let agent = cluster.start_prefetching_agent(None, scope_with_limit(20)).await;
     assert_eq!(agent.cache.prefetch_state(), PrefetchState::Delayed);
     assert_eq!(["s0", "s7"].map(|it| agent.prefetched_nodes(it).len()), [1, 0]);

@@ -41,7 +41,7 @@ async fn restarted_agent_downloads_its_tokens_again() {
     let file = Some(dir.path().join("held"));
     let secret = SecretHash::from_secret("a1");
     let set_token = |accessor: u8| {
-        *cluster.catalog.lock().unwrap() = Catalog::default();
+        *cluster.catalog.lock() = Catalog::default();
         let accessor = format!("{accessor:0>8}-0000-0000-0000-000000000001");
         cluster.apply(json!({"op": "acl_token_set", "accessor": accessor, "secret": "a1"}));
     };
@@ -52,21 +52,21 @@ async fn restarted_agent_downloads_its_tokens_again() {
     set_token(2);
     let agent = cluster.start_agent(file, Now(0));
     wait_for_updates().await;
-    let expected = cluster.catalog.lock().unwrap().grants_for_secret(secret);
+    let expected = cluster.catalog.lock().grants_for_secret(secret);
     assert_eq!(agent.cache.reader().load().grants_for_secret(secret), expected);
 }
 
 #[tokio::test(start_paused = true)]
 async fn download_after_a_mismatch_does_not_use_a_lagging_server() {
     let cluster = cluster_with_instances(3);
-    let lagging = cluster.catalog.lock().unwrap().clone();
+    let lagging = cluster.catalog.lock().clone();
     let agent = start_subscribed_agent(&cluster, None).await;
     cluster.register("n0", "web", "critical");
     wait_for_updates().await;
     cluster.servers[&server_address(1)].is_up.send_replace(false);
     cluster.servers[&server_address(2)].publisher.publish_and_wake_all(View::new(lagging));
     let request = message::SubscribeRequest::default();
-    agent.cache.shared.state.lock().unwrap().handle_rejected_digest(&request);
+    agent.cache.shared.state.lock().handle_rejected_digest(&request);
     agent.cache.shared.resubscribe.notify_one();
     let _ = agent.cache.fetch_at_least_revision(&service_key("web"), Revision(0)).await;
     sleep(Duration::from_secs(30)).await;
@@ -79,7 +79,7 @@ async fn missing_or_incompatible_digests_cause_no_repeated_downloads() {
     for filter in [|_| None, incompatible] {
         let cluster = cluster_with_instances(40);
         let agent = start_subscribed_agent(&cluster, None).await;
-        *cluster.digest_filter.lock().unwrap() = Some(filter);
+        *cluster.digest_filter.lock() = Some(filter);
         // The pending call still has the previous filter.
         for status in ["warning", "critical"] {
             cluster.register("n0", "web", status);
@@ -124,7 +124,7 @@ fn digests_are_stable_and_ignore_check_output() {
                 {"id": "disk", "status": "warning", "output": output},
             ],
         }));
-        let catalog = cluster.catalog.lock().unwrap();
+        let catalog = cluster.catalog.lock();
         [service_key("web"), node_key("n1")].map(|it| catalog.digest_for_cache_key(&it).unwrap())
     };
     let first = digests("one");

@@ -20,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -43,6 +43,7 @@ use lictor_state::cluster::{
     ProposeError, Proposer as _, RpcCall, RpcError, RpcFuture, RpcMethod, RpcTransport,
 };
 use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -128,7 +129,7 @@ impl FakeCluster {
     }
 
     fn apply_command(&self, command: &Command) -> Revision {
-        let mut catalog = self.catalog.lock().unwrap();
+        let mut catalog = self.catalog.lock();
         // Start at revision 2, because the first entry of a real Raft log is the list of servers.
         let revision = Revision(catalog.table_revisions().applied.0.max(1) + 1);
         let (reply, changes) = apply(&mut catalog, revision, Now(0), command);
@@ -204,7 +205,7 @@ struct FakeTransport(Arc<FakeCluster>);
 impl FakeTransport {
     /// Returns the configured write error of server `to`, or a successful reply.
     fn respond_to_write(&self, to: SocketAddr) -> Result<Bytes, RpcError> {
-        let result = match self.0.write_errors.lock().unwrap().get(&to).cloned() {
+        let result = match self.0.write_errors.lock().get(&to).cloned() {
             Some(refused) => Err(refused?),
             None => Ok(serde_json::json!({"reply": {"Done": 2}, "revision": 0})),
         };
@@ -225,13 +226,13 @@ impl RpcTransport for FakeTransport {
         self.0.calls.fetch_add(1, Ordering::Relaxed);
         let server = &self.0.servers[&to];
         let status = move || {
-            let age = *self.0.age.lock().unwrap();
+            let age = *self.0.age.lock();
             let is_leader = to == server_address(1) && age.is_zero();
             PublisherStatus { age, is_leader, wants_new_call: false }
         };
         let mut request: message::SubscribeRequest = decode_message(&call.body).unwrap();
         self.0.request_bytes.fetch_add(call.body.len(), Ordering::Relaxed);
-        let filter = self.0.digest_filter.lock().unwrap().unwrap_or(Some);
+        let filter = self.0.digest_filter.lock().unwrap_or(Some);
         request.digest = request.digest.and_then(filter);
         if self.0.rejects_digests.load(Ordering::Relaxed) {
             request.digest = request.digest.map(|it| it + it);
@@ -251,7 +252,7 @@ impl RpcTransport for FakeTransport {
                     assert!(bytes <= RPC_BODY_BYTES_MAX);
                     self.0.response_bytes.fetch_add(bytes, Ordering::Relaxed);
                     let mut response: message::SubscribeResponse = decode_message(&answer?)?;
-                    response.prefetch_pause += *self.0.prefetch_pause.lock().unwrap();
+                    response.prefetch_pause += *self.0.prefetch_pause.lock();
                     filter_digests(&mut response, filter);
                     Ok(encode_message(&response))
                 }
@@ -351,7 +352,7 @@ async fn subscribed_service_stays_up_to_date() {
 async fn snapshot_restore_requests_one_full_sync() {
     let cluster = FakeCluster::new();
     cluster.register("own", "web", "passing");
-    let bytes = backup::encode(&cluster.catalog.lock().unwrap()).into();
+    let bytes = backup::encode(&cluster.catalog.lock()).into();
     let agent = cluster.start_agent(None, Now(0));
     let mut waiter = agent.cache.reader().register_waiter(vec![Topic::Restore]);
     let mut is_sync_requested =
@@ -419,7 +420,7 @@ async fn nonexistent_names_are_not_cached() {
         assert_eq!(agent.cache.subscribe(&key).await, Ok(SubscribeOutcome::Absent));
         assert!(!agent.cache.is_cached(&key));
     }
-    assert_eq!(agent.cache.shared.state.lock().unwrap().excerpts.revisions().count(), 1);
+    assert_eq!(agent.cache.shared.state.lock().excerpts.revisions().count(), 1);
     assert_eq!(agent.cache.in_flight_count(), 0);
     agent.stop().await;
 }
@@ -708,22 +709,22 @@ async fn refused_write_is_retried_on_another_server() {
     ] {
         // Let each server fail in turn, because either may be tried first.
         for server in [1, 2] {
-            cluster.write_errors.lock().unwrap().insert(server_address(server), refusal.clone());
+            cluster.write_errors.lock().insert(server_address(server), refusal.clone());
             let started = Instant::now();
             assert!(matches!(write().await, Ok(Reply::Done(_))), "{refusal:?}");
             assert!(started.elapsed() < Duration::from_secs(1));
-            cluster.write_errors.lock().unwrap().clear();
+            cluster.write_errors.lock().clear();
         }
     }
     // A write that may have been applied must not be retried.
     let lost = RpcError::Unanswered { to: server_address(1), reason: "it is gone".to_owned() };
     let errors = [1, 2].map(|server| (server_address(server), Err(lost.clone())));
-    cluster.write_errors.lock().unwrap().extend(errors);
+    cluster.write_errors.lock().extend(errors);
     assert_eq!(write().await, Err(ProposeError::Unknown));
     // If both servers refuse the write, their error is returned once the proposer's `hold_timeout`
     // has expired.
     let stops = [1, 2].map(|server| (server_address(server), Ok(ProposeError::Stopping)));
-    cluster.write_errors.lock().unwrap().extend(stops);
+    cluster.write_errors.lock().extend(stops);
     let started = Instant::now();
     assert_eq!(write().await, Err(ProposeError::Stopping));
     assert_eq!(started.elapsed().as_secs(), 7);

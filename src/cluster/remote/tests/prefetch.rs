@@ -51,15 +51,15 @@ impl TestClientAgent {
     /// Returns the names of the nodes on which a service runs, according to the agent's prefetched
     /// data.
     pub(super) fn prefetched_nodes(&self, name: &str) -> Vec<String> {
-        let state = self.cache.shared.state.lock().unwrap();
+        let state = self.cache.shared.state.lock();
         let excerpt = state.prefetcher.store.decode_service(&ServiceName::new(name).unwrap());
         excerpt.into_iter().flat_map(|it| it.nodes).map(|it| it.node.name.to_string()).collect()
     }
 
     #[track_caller]
     pub(super) fn assert_prefetched_all(&self, cluster: &FakeCluster) {
-        let state = self.cache.shared.state.lock().unwrap();
-        let catalog = cluster.catalog.lock().unwrap();
+        let state = self.cache.shared.state.lock();
+        let catalog = cluster.catalog.lock();
         let names = catalog.services().map(|service| service.name.clone());
         for name in names.chain(["web", "db"].map(|name| ServiceName::new(name).unwrap())) {
             let copy =
@@ -128,7 +128,7 @@ async fn prefetch_tracks_random_changes_without_polling() {
         let agent = cluster.start_prefetching_agent(None, scope_with_limit(1_000)).await;
         for _ in 0..20 {
             for _ in 0..rng.u8(1..8) {
-                let mut catalog = cluster.catalog.lock().unwrap();
+                let mut catalog = cluster.catalog.lock();
                 let revision = Revision(catalog.table_revisions().applied.0.max(1) + 1);
                 let (_, changes) = apply(&mut catalog, revision, Now(0), &random_command(&mut rng));
                 for server in cluster.servers.values() {
@@ -252,7 +252,7 @@ async fn prefetch_from_another_cluster_is_replaced() {
         let agent = cluster.start_prefetching_agent(None, scope_with_limit(10)).await;
         cluster.set_servers_up(false);
         wait_for_updates().await;
-        *cluster.catalog.lock().unwrap() = Catalog::default();
+        *cluster.catalog.lock() = Catalog::default();
         cluster.register("n2", "web", "passing");
         for status in ["passing", "critical"].repeat(changes) {
             cluster.register("n3", "db", status);
@@ -267,7 +267,7 @@ async fn prefetch_from_another_cluster_is_replaced() {
 async fn lagging_server_cannot_deny_prefetched_service() {
     let cluster = FakeCluster::new();
     cluster.register("n1", "db", "passing");
-    let before = View::new(cluster.catalog.lock().unwrap().clone());
+    let before = View::new(cluster.catalog.lock().clone());
     cluster.register("n1", "web", "passing");
     let agent = cluster.start_prefetching_agent(None, scope_with_limit(10)).await;
     cluster.set_servers_up(false);
@@ -356,7 +356,7 @@ async fn smallest_services_are_kept_above_the_limit() {
         let calls = cluster.call_count();
         wait_for_updates().await;
         assert!(cluster.call_count() - calls <= 2, "the agent has fetched everything again");
-        let catalog = cluster.catalog.lock().unwrap();
+        let catalog = cluster.catalog.lock();
         let mut services = catalog.services().collect::<Vec<_>>();
         let mut total = 0;
         services.sort_by_key(|it| it.instances.len());
@@ -435,7 +435,7 @@ async fn new_output_causes_no_response_and_no_write() {
     let own = view.node("own").unwrap().checks.values().next().unwrap();
     assert_eq!((&*own.output, own.modify_revision), ("99", revision));
     agent.assert_prefetched_all(&cluster);
-    assert_eq!(agent.cache.shared.state.lock().unwrap().mismatch_count, 0);
+    assert_eq!(agent.cache.shared.state.lock().mismatch_count, 0);
     agent.stop().await;
 }
 

@@ -22,7 +22,7 @@ async fn leaderless_servers_respond_and_report_age() {
     let agent = cluster.start_agent(None, Now(0));
     wait_for_updates().await;
     assert_eq!(agent.cache.time_since_last_confirmation(), Duration::ZERO);
-    *cluster.age.lock().unwrap() = Duration::from_secs(60);
+    *cluster.age.lock() = Duration::from_secs(60);
     sleep(Duration::from_secs(10)).await;
     assert!(
         (60..62).contains(&agent.cache.time_since_last_confirmation().as_secs()),
@@ -30,7 +30,7 @@ async fn leaderless_servers_respond_and_report_age() {
         agent.cache.time_since_last_confirmation()
     );
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
-    *cluster.age.lock().unwrap() = Duration::ZERO;
+    *cluster.age.lock() = Duration::ZERO;
     sleep(Duration::from_secs(10)).await;
     assert_eq!(agent.cache.time_since_last_confirmation(), Duration::ZERO);
     agent.stop().await;
@@ -40,14 +40,14 @@ async fn leaderless_servers_respond_and_report_age() {
 async fn only_a_leader_makes_the_cache_go_back() {
     let cluster = FakeCluster::new();
     cluster.register("own", "web", "critical");
-    let before = cluster.catalog.lock().unwrap().clone();
+    let before = cluster.catalog.lock().clone();
     cluster.register("own", "web", "passing");
     let agent = cluster.start_agent(None, Now(0));
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Cached));
     restart_without_a_leader(&cluster, before).await;
     assert_eq!(agent.format_services(), "web: own passing\n");
     assert_eq!(agent.cache.time_since_last_confirmation().as_secs(), 61);
-    *cluster.age.lock().unwrap() = Duration::ZERO;
+    *cluster.age.lock() = Duration::ZERO;
     sleep(Duration::from_secs(30)).await;
     assert_eq!(agent.format_services(), "web: own critical\n");
     assert!(agent.cache.is_confirmed());
@@ -61,7 +61,7 @@ async fn revoked_token_stays_revoked_across_a_restart() {
     let file = dir.path().join("held");
     let secret = SecretHash::from_secret("a");
     cluster.set_token("a", true);
-    let before = cluster.catalog.lock().unwrap().clone();
+    let before = cluster.catalog.lock().clone();
     let agent = cluster.start_agent(Some(file.clone()), Now(0));
     agent.cache.subscribe(&ExcerptKey::Token(secret)).await.unwrap();
     cluster.revoke_token("a");
@@ -79,11 +79,11 @@ async fn restart_without_a_leader(cluster: &FakeCluster, catalog: Catalog) {
     wait_for_updates().await;
     cluster.set_servers_up(false);
     wait_for_updates().await;
-    *cluster.age.lock().unwrap() = Duration::from_secs(3_600);
+    *cluster.age.lock() = Duration::from_secs(3_600);
     for server in cluster.servers.values() {
         server.publisher.publish_and_wake_all(View::new(catalog.clone()));
     }
-    *cluster.catalog.lock().unwrap() = catalog;
+    *cluster.catalog.lock() = catalog;
     cluster.set_servers_up(true);
     sleep(Duration::from_secs(60)).await;
 }
@@ -98,7 +98,7 @@ async fn leaderless_server_causes_failover() {
     let first = route.current();
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Absent));
     assert_eq!(route.current(), first);
-    *cluster.age.lock().unwrap() = Duration::from_secs(60);
+    *cluster.age.lock() = Duration::from_secs(60);
     assert_eq!(agent.cache.subscribe(&service_key("web")).await, Ok(SubscribeOutcome::Absent));
     assert_ne!(route.current(), first);
 }
@@ -106,7 +106,7 @@ async fn leaderless_server_causes_failover() {
 #[tokio::test(start_paused = true)]
 async fn age_is_max_if_servers_never_had_leader() {
     let cluster = FakeCluster::new();
-    *cluster.age.lock().unwrap() = Duration::MAX;
+    *cluster.age.lock() = Duration::MAX;
     let agent = cluster.start_agent(None, Now(0));
     wait_for_updates().await;
     assert_eq!(agent.cache.time_since_last_confirmation(), Duration::MAX);

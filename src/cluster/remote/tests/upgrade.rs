@@ -11,7 +11,7 @@ fn cluster_with_priority(priority: u16) -> Arc<FakeCluster> {
     let cluster = FakeCluster::new();
     // The priority represents any field that an older version drops. Digests do not cover all such
     // fields, so this test disables them.
-    *cluster.digest_filter.lock().unwrap() = Some(|_| None);
+    *cluster.digest_filter.lock() = Some(|_| None);
     cluster.apply(serde_json::json!({
         "op": "register", "node": "n1", "machine": {"address": "10.0.0.9"},
         "service": {"id": "db", "name": "db", "priority": priority},
@@ -39,8 +39,7 @@ async fn run_agent(cluster: &Arc<FakeCluster>, path: PathBuf) -> [Priority; 2] {
         .service
         .priority;
     let name = ServiceName::new("db").unwrap();
-    let prefetched =
-        agent.cache.shared.state.lock().unwrap().prefetcher.store.decode_service(&name);
+    let prefetched = agent.cache.shared.state.lock().prefetcher.store.decode_service(&name);
     assert!(!agent.cache.reader().load().is_service_incomplete("db"), "old data is complete");
     agent.stop().await;
     [cached, prefetched.unwrap().nodes[0].services[0].priority]

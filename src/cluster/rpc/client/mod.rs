@@ -9,14 +9,14 @@ mod dial;
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use lictor_base::model::limits::RPC_BODY_BYTES_MAX;
 use lictor_base::supervise::{LogThrottle, TaskSupervisor, in_current_sim_process};
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcCall, RpcError, RpcFuture, RpcLane, RpcTransport};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -90,7 +90,7 @@ impl<D: Dialer> RpcClient<D> {
     /// traffic class.
     fn enqueue(&self, to: SocketAddr, call: RpcCall, deadline: Instant) -> PendingCall {
         let lane = call.method.traffic_class();
-        let mut queues = lock(&self.shared.queues);
+        let mut queues = self.shared.queues.lock();
         if let Some(queue) = queues.get(&(to, lane)) {
             return queue.enqueue(call, deadline);
         }
@@ -99,7 +99,7 @@ impl<D: Dialer> RpcClient<D> {
         queues.insert((to, lane), Arc::clone(&queue));
         drop(queues);
         let shared = Arc::clone(&self.shared);
-        let mut tasks = lock(&self.tasks);
+        let mut tasks = self.tasks.lock();
         while tasks.try_join_next().is_some() {}
         let connection = in_current_sim_process(async move {
             let mut supervisor = TaskSupervisor::new("RPC client", &CancellationToken::new());
@@ -177,7 +177,7 @@ impl<D: Dialer> RpcClientInner<D> {
             }
             // Check and remove the queue under one lock, so that no call is added to a queue whose
             // task has exited.
-            let mut queues = lock(&self.queues);
+            let mut queues = self.queues.lock();
             if queue.is_empty() {
                 queues.remove(&(to, lane));
                 return;

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use lictor_base::util::lock::lock;
 use lictor_state::cluster::{RpcCall, RpcError};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -172,7 +172,7 @@ impl CallQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, CallQueueState> {
-        lock(&self.state)
+        self.state.lock()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -11,7 +11,7 @@ use lictor_base::model::config::forward::{DNS_PORT, ForwardConfig, Recursor};
 use lictor_base::model::limits::FORWARD_CACHE_BYTES_MAX;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::TaskSupervisor;
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::future::FutureExt as _;
@@ -143,7 +143,7 @@ impl Forwarder {
 
     /// Raises a problem in `problems` whenever recursors are configured and none is usable.
     pub fn report_problems_to(&self, problems: ProblemList) {
-        *lock(&self.shared.problems) = Some(problems);
+        *self.shared.problems.lock() = Some(problems);
         self.shared.update_problem();
     }
 
@@ -151,7 +151,7 @@ impl Forwarder {
     /// says that the machine needs recursors.
     #[must_use]
     pub fn notice(&self) -> Option<String> {
-        lock(&self.shared.notice).clone()
+        self.shared.notice.lock().clone()
     }
 
     /// Switches to a new set of recursors. In-flight queries to the old ones still complete. The
@@ -270,10 +270,15 @@ impl Forwarder {
     pub fn intercept_loop_probe(&self, name: &Name) -> bool {
         let Some(nonce) = probe::nonce_from_probe_name(name) else { return false };
         let now = self.shared.clock.now();
-        let Some(recursor) = lock(&self.shared.probes).mark_probe_as_looped_back(nonce, now) else {
+        let Some(recursor) = self.shared.probes.lock().mark_probe_as_looped_back(nonce, now) else {
             return false;
         };
-        let is_new = lock(&self.shared.upstreams.load().selector)
+        let is_new = self
+            .shared
+            .upstreams
+            .load()
+            .selector
+            .lock()
             .record_forwarding_loop_status(recursor, ForwardingPath::Loop);
         if is_new && !self.shared.update_problem() {
             tracing::warn!(
@@ -288,7 +293,7 @@ impl Forwarder {
     pub fn stats(&self) -> ForwarderStats {
         let upstreams = self.shared.upstreams.load();
         let (cached, cached_bytes) = upstreams.cache.entry_count_and_bytes();
-        let recursors = lock(&upstreams.selector).statuses(self.shared.clock.now());
+        let recursors = upstreams.selector.lock().statuses(self.shared.clock.now());
         ForwarderStats { recursors, cached, cached_bytes, in_flight: upstreams.in_flight_count() }
     }
 
@@ -310,10 +315,10 @@ impl ForwarderInner {
     /// Raises or ends the problem that no recursor is usable. Returns whether it is raised. The
     /// caller must not hold the lock of the selector.
     pub(in crate::forward) fn update_problem(&self) -> bool {
-        let problems = lock(&self.problems);
+        let problems = self.problems.lock();
         let Some(problems) = problems.as_ref() else { return false };
         let upstreams = self.upstreams.load();
-        let defects = lock(&upstreams.selector).defects();
+        let defects = upstreams.selector.lock().defects();
         let problem = health::find_problem(&upstreams.config.recursors, &defects);
         let is_raised = problem.is_some();
         problems.set(ProblemSource::Recursors, problem);
@@ -323,7 +328,7 @@ impl ForwarderInner {
                 && system::is_only_name_server(&self.listeners, &self.options))
             .then(|| MISSING_RECURSORS_NOTICE.to_owned())
         });
-        if std::mem::replace(&mut *lock(&self.notice), notice.clone()) != notice
+        if std::mem::replace(&mut *self.notice.lock(), notice.clone()) != notice
             && let Some(notice) = notice
         {
             tracing::warn!("{notice}");

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use expect_test::expect;
@@ -8,6 +8,7 @@ use hickory_proto::op::ResponseCode;
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
+use parking_lot::Mutex;
 
 use super::{
     count_cache_hit, count_cache_miss, count_case_mismatch, count_mismatched_reply,
@@ -28,7 +29,7 @@ struct HistogramSamples(Mutex<Vec<f64>>);
 
 impl HistogramFn for HistogramSamples {
     fn record(&self, value: f64) {
-        self.0.lock().unwrap().push(value);
+        self.0.lock().push(value);
     }
 }
 
@@ -38,7 +39,7 @@ impl Recorder for TestRecorder {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(Arc::clone(self.counters.lock().unwrap().entry(key.clone()).or_default()))
+        Counter::from_arc(Arc::clone(self.counters.lock().entry(key.clone()).or_default()))
     }
 
     fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
@@ -46,9 +47,7 @@ impl Recorder for TestRecorder {
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(Arc::clone(
-            self.histograms.lock().unwrap().entry(key.clone()).or_default(),
-        ))
+        Histogram::from_arc(Arc::clone(self.histograms.lock().entry(key.clone()).or_default()))
     }
 }
 
@@ -57,14 +56,14 @@ fn capture_metrics(action: impl FnOnce()) -> String {
     let recorder = TestRecorder::default();
     metrics::with_local_recorder(&recorder, action);
     let mut lines = Vec::new();
-    for (key, counter) in recorder.counters.into_inner().unwrap() {
+    for (key, counter) in recorder.counters.into_inner() {
         let labels: Vec<_> =
             key.labels().map(|label| format!(" {}={}", label.key(), label.value())).collect();
         let count = counter.load(Ordering::Relaxed);
         lines.push(format!("{}{} {count}\n", key.name(), labels.concat()));
     }
-    for (key, values) in recorder.histograms.into_inner().unwrap() {
-        lines.push(format!("{} {:?}\n", key.name(), values.0.lock().unwrap()));
+    for (key, values) in recorder.histograms.into_inner() {
+        lines.push(format!("{} {:?}\n", key.name(), values.0.lock()));
     }
     lines.sort();
     lines.concat()

@@ -13,7 +13,7 @@ mod state;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::name::{NodeName, ServiceName};
@@ -22,10 +22,10 @@ use lictor_base::model::report::history::{HistoryExtract, HistoryQuery, ServiceE
 use lictor_base::model::report::recent_changes::ChangeRecorder;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::{block_in_place, spawn_blocking};
-use lictor_base::util::lock::lock;
 use lictor_config::Config;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, OnceCell};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -151,7 +151,7 @@ impl HistoryRecorder {
     }
 
     fn catch_up<'a>(&self, state: &'a Mutex<RecorderState>) -> MutexGuard<'a, RecorderState> {
-        let mut state = lock(state);
+        let mut state = state.lock();
         for version in self.reader.take_queued_versions() {
             version.visit_changes_since(&state.deriver.previous, |node, change| {
                 self.logger.log_change(&node.node.name, change, &version);

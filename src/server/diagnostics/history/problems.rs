@@ -19,7 +19,6 @@ use lictor_base::model::time::Now;
 use lictor_base::problems::ProblemSource;
 use lictor_base::supervise::block_in_place;
 use lictor_base::util::list::abbreviate_list;
-use lictor_base::util::lock::lock;
 use lictor_base::util::terminal::format_flag;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;
@@ -97,7 +96,7 @@ impl HistoryRecorder {
 
     /// See [`HistoryStore::has_lasting_outage`].
     pub(crate) fn has_lasting_outage(&self, service: &ServiceName) -> bool {
-        self.state.get().is_some_and(|it| lock(it).store.has_lasting_outage(service, clock::now()))
+        self.state.get().is_some_and(|it| it.lock().store.has_lasting_outage(service, clock::now()))
     }
 
     /// Removes the vanished names that have returned or were dismissed since they were reported.
@@ -107,7 +106,7 @@ impl HistoryRecorder {
             let name =
                 if problem.vanished_from.is_some() { problem.service.as_ref() } else { None };
             name.and_then(|it| ServiceName::new(it).ok()).is_some_and(|name| {
-                let store = &lock(state).store;
+                let store = &state.lock().store;
                 self.reader.load().service(name.folded()).is_some()
                     || (store.latest_step(&name).is_some() && store.find_vanishing(&name).is_none())
             })

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use expect_test::expect;
@@ -14,6 +14,7 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_cluster::rpc::TcpDialer;
 use lictor_config::Config;
 use lictor_state::cluster::{RpcCall, RpcFuture, RpcTransport};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -26,7 +27,7 @@ struct TestFederation(Arc<Mutex<BTreeMap<SocketAddr, Arc<TestServer>>>>);
 
 impl RpcTransport for TestFederation {
     fn call(&self, to: SocketAddr, call: RpcCall) -> RpcFuture<'_> {
-        let server = Arc::clone(&self.0.lock().unwrap()[&to]);
+        let server = Arc::clone(&self.0.lock()[&to]);
         Box::pin(async move { LoopbackTransport(server).call(to, call).await })
     }
 }
@@ -56,7 +57,7 @@ impl TestFederation {
             datacenters.rebuild_routes(&members, Coordinate::origin(), &BTreeMap::new());
             let server = TestServer::with_datacenters(&name, Some(datacenters));
             let address = SocketAddr::from(([10, number, 0, 1], 8300));
-            self.0.lock().unwrap().insert(address, Arc::clone(&server));
+            self.0.lock().insert(address, Arc::clone(&server));
             server
         })
     }

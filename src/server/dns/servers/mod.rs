@@ -3,7 +3,7 @@
 
 use std::hash::BuildHasher as _;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +13,6 @@ use hickory_proto::rr::Record;
 use lictor_base::model::config::dns::STALE_AGE_MIN;
 use lictor_base::model::limits::{FIRST_EXCERPT_TIMEOUT, SERVER_ANSWER_CACHE_BYTES_MAX};
 use lictor_base::model::number::Revision;
-use lictor_base::util::lock::lock;
 use lictor_cluster::remote::{
     CatalogCache, ReplyVersion, ResolveRequest, SubscribeOutcome, encode_message,
 };
@@ -22,6 +21,7 @@ use lictor_dns::responder::upstream::{
     ExcerptMiss, UpstreamAnswer, UpstreamError, UpstreamQuery, UpstreamResult,
 };
 use lictor_state::catalog::ExcerptKey;
+use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use tokio::time::Instant;
@@ -126,7 +126,7 @@ impl ServerResolver {
         let permissions_hash =
             FixedState::default().hash_one(encode_message(&caller.profile.permissions));
         let cached = || {
-            let cached = lock(&self.replies).get(upstream_query).cloned();
+            let cached = self.replies.lock().get(upstream_query).cloned();
             cached.filter(|cached| cached.permissions_hash == permissions_hash)
         };
         let repeat = |cached: CachedReply| {
@@ -161,7 +161,7 @@ impl ServerResolver {
                 // ones. Do cache NODATA: resolvers wait for the empty AAAA answer before they use the A
                 // record, so both are needed during an outage.
                 let is_denial = answer.rcode == ResponseCode::NXDomain && answer.answers.is_empty();
-                let mut replies = lock(&self.replies);
+                let mut replies = self.replies.lock();
                 let current = replies.peek(upstream_query);
                 if current.map_or(!is_denial, |it| !version.is_older_than(it.version)) {
                     let received_at = Instant::now();

@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use expect_test::{Expect, expect};
@@ -27,6 +27,7 @@ use lictor_state::catalog::apply::apply;
 use lictor_state::catalog::{Catalog, Command, ExcerptKey, Reply, View};
 use lictor_state::cluster::{RpcCall, RpcError, RpcFuture, RpcMethod, RpcTransport as Calls};
 use lictor_state::publish::{ViewPublisher, ViewReader, view_channel};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -89,7 +90,7 @@ impl TestServer {
 
     pub(in crate::dns) fn apply(&self, command: serde_json::Value) {
         let command: Command = serde_json::from_value(command).unwrap();
-        let mut catalog = self.catalog.lock().unwrap();
+        let mut catalog = self.catalog.lock();
         let revision = Revision(catalog.table_revisions().applied.0.max(1) + 1);
         let (reply, changes) = apply(&mut catalog, revision, Now(0), &command);
         assert_eq!(reply, Reply::Done(revision));

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::future::{Ready, ready};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, Either};
 use lictor_base::model::limits::TLS_HANDSHAKE_TIMEOUT;
-use lictor_base::util::lock::lock;
 use lictor_dns::responder::{DnsTransport, DnsWorker, IncomingQuery};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::dns::handler::{DnsHandler, MessageOutcome};
@@ -86,7 +86,7 @@ impl DnsStreamService {
         let incoming = IncomingQuery { bytes, transport, source };
         let snapshot = self.handler.responder.snapshot();
         let mut reply = Vec::new();
-        let WorkerState { worker, metrics_by_transport } = &mut *lock(&self.state);
+        let WorkerState { worker, metrics_by_transport } = &mut *self.state.lock();
         let metrics = metrics_by_transport
             .entry(transport)
             .or_insert_with(|| self.handler.responder.new_metrics(transport));

@@ -1,7 +1,6 @@
 //! Checks that the audit log has each write of a key once, unless it names a gap, and no token.
 
 use lictor_base::model::report::audit::{AuditGap, AuditReport, AuditResult, GapCause};
-use lictor_base::util::lock::lock;
 
 use crate::sim::api::Shared;
 use crate::sim::site::{APP_TOKEN, OPERATOR_TOKEN};
@@ -16,7 +15,7 @@ pub(super) struct AuditHistory {
 
 pub(super) async fn record_initial_gaps(shared: &Shared) {
     let gaps = read_report(shared).await.map(|it| it.gaps).unwrap_or_default();
-    lock(&shared.audit).initial_gaps = gaps;
+    shared.audit.lock().initial_gaps = gaps;
 }
 
 pub(super) async fn find_violation(shared: &Shared, key: &str) -> Option<String> {
@@ -29,7 +28,7 @@ pub(super) async fn find_violation(shared: &Shared, key: &str) -> Option<String>
     }
     let writes = report.records.iter().filter(|it| it.change.target == key);
     let recorded: u64 = writes.filter(|it| it.result == AuditResult::Ok).map(|it| it.count).sum();
-    let AuditHistory { sent, acknowledged, initial_gaps } = &*lock(&shared.audit);
+    let AuditHistory { sent, acknowledged, initial_gaps } = &*shared.audit.lock();
     let is_complete = report.gaps.iter().all(|it| match it.cause {
         GapCause::NotStarted => initial_gaps.contains(it),
         cause => cause == GapCause::Stopped,

@@ -6,7 +6,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use lictor_base::util::lock::lock;
 use serde_json::json;
 
 use crate::sim::api::{Shared, sleep_randomly};
@@ -44,7 +43,7 @@ async fn fail_over(shared: &Shared, rng: &mut Rng, name: String) -> Option<()> {
         });
         shared.send(rng, OPERATOR_TOKEN, "PUT /v1/catalog/register", body).await?;
         if status == "critical" {
-            lock(&shared.failovers).0.push(name.clone());
+            shared.failovers.lock().0.push(name.clone());
         }
     }
     Some(())
@@ -52,7 +51,7 @@ async fn fail_over(shared: &Shared, rng: &mut Rng, name: String) -> Option<()> {
 
 pub(super) async fn find_returned_primaries(shared: &Shared) -> Vec<String> {
     let mut violations = Vec::new();
-    let FailoverHistory(services) = std::mem::take(&mut *lock(&shared.failovers));
+    let FailoverHistory(services) = std::mem::take(&mut *shared.failovers.lock());
     for service in services {
         for agent in shared.hosts.running() {
             let actual = resolve_addresses(&agent, &service).await;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::time::GoDuration;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
@@ -73,7 +72,7 @@ async fn hold_lock(shared: &Shared, rng: &mut Rng) -> Option<()> {
         (false, true) => from,
     };
     if from < until {
-        lock(&shared.locks).0.push(Tenure { from, until });
+        shared.locks.lock().0.push(Tenure { from, until });
     }
     shared.record(
         started,

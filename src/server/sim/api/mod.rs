@@ -22,13 +22,13 @@ mod watches;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::time::GoDuration;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -124,7 +124,7 @@ impl ApiWorkload {
     }
 
     pub(super) fn record_fault(&self, action: &ScriptAction) {
-        let faults = &mut lock(&self.shared.watches).faults;
+        let faults = &mut self.shared.watches.lock().faults;
         faults.insert(Instant::now());
         if let ScriptAction::NodeAction(NodeAction::Pause(time), _) = action {
             faults.insert(Instant::now() + *time);
@@ -141,12 +141,12 @@ impl ApiWorkload {
     pub(super) async fn finish(self, catalog: &View, has_restore: bool) -> ApiReport {
         let shared = &self.shared;
         let mut violations = services::find_unacknowledged_changes(shared);
-        violations.extend(lock(&shared.watches).find_outdated_watchers(shared, catalog));
+        violations.extend(shared.watches.lock().find_outdated_watchers(shared, catalog));
         violations.extend(locks::find_abandoned_lock(catalog));
         violations.extend(audit::find_violation(shared, watches::KEY).await);
         if !has_restore {
-            violations.extend(lock(&shared.locks).find_overlap());
-            violations.extend(lock(&shared.owners).find_violations(catalog));
+            violations.extend(shared.locks.lock().find_overlap());
+            violations.extend(shared.owners.lock().find_violations(catalog));
             violations.extend(failback::find_returned_primaries(shared).await);
         }
         let files = shared.hosts.agents.numbers().map(|number| {
@@ -165,7 +165,7 @@ impl ApiWorkload {
                 }
             }
         }
-        let mut report = std::mem::take(&mut *lock(&shared.report));
+        let mut report = std::mem::take(&mut *shared.report.lock());
         report.violations.extend(violations);
         report
     }
@@ -174,7 +174,7 @@ impl ApiWorkload {
 impl Shared {
     /// Returns the addresses of the agents whose instance of `service` should be in DNS.
     fn passing_addresses(&self, service: &str) -> BTreeSet<IpAddr> {
-        let instances = lock(&self.instances);
+        let instances = self.instances.lock();
         let passing =
             instances.iter().filter(|((_, name), it)| *name == service && it.is_passing());
         passing.map(|((host, _), _)| self.hosts.ip(*host)).collect()
@@ -207,12 +207,12 @@ impl Shared {
         let from = ended.time.saturating_sub(started.elapsed());
         let to = ended.time;
         let line = format!("{} to {}, {operation}", GoDuration(from), GoDuration(to));
-        lock(&self.report).operations.push((ended.sequence, line));
+        self.report.lock().operations.push((ended.sequence, line));
     }
 
     fn report_violation(&self, violation: &str) {
         let at = GoDuration(self.recorder.now().time);
-        lock(&self.report).violations.push(format!("at {at}, {violation}"));
+        self.report.lock().violations.push(format!("at {at}, {violation}"));
     }
 }
 

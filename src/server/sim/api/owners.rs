@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use fastrand::Rng;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use serde_json::{Value, json};
 
@@ -77,7 +76,7 @@ async fn race_for_instance(shared: &Shared, rng: &mut Rng, intruder: &str, id: S
         send(shared, rng.fork(), intruder, "PUT /v1/catalog/deregister", removal),
     );
     if owned.is_some() {
-        lock(&shared.owners).instances.push(id);
+        shared.owners.lock().instances.push(id);
     }
 }
 
@@ -99,7 +98,7 @@ async fn race_with_deletion(
     // The index of the ACL tables is that of the deletion, unless a machine has enrolled since.
     let tokens =
         send(shared, rng.fork(), OPERATOR_TOKEN, "GET /v1/acl/tokens", Value::Null).await?;
-    lock(&shared.owners).deletions.push((key, tokens.index));
+    shared.owners.lock().deletions.push((key, tokens.index));
     Some(())
 }
 

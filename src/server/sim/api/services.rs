@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use lictor_base::util::lock::lock;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -106,7 +105,7 @@ pub(super) async fn run_instance(
         } else if listener.is_none() {
             listener = application.as_ref().map(|it| it.listen(PORT));
         }
-        lock(&shared.instances).insert((host, service.name), instance.clone());
+        shared.instances.lock().insert((host, service.name), instance.clone());
         if let Some(wanted) = instance.requested {
             let started = Instant::now();
             let change = (instance.registration, wanted);
@@ -115,7 +114,7 @@ pub(super) async fn run_instance(
             shared.record(started, &format!("{} on {host}: {wanted:?}, {result}", service.name));
             if is_acknowledged {
                 (instance.registration, instance.requested) = (wanted, None);
-                lock(&shared.instances).insert((host, service.name), instance.clone());
+                shared.instances.lock().insert((host, service.name), instance.clone());
             }
         }
         let has_ttl =
@@ -157,7 +156,7 @@ async fn request_change(
 
 /// Describes each request that an agent has still not acknowledged.
 pub(super) fn find_unacknowledged_changes(shared: &Shared) -> Vec<String> {
-    let instances = lock(&shared.instances);
+    let instances = shared.instances.lock();
     let pending = instances.iter().filter_map(|((host, service), instance)| {
         let wanted = instance.requested?;
         Some(format!("{host} does not acknowledge that {service} becomes {wanted:?}"))

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use lictor_base::model::time::GoDuration;
-use lictor_base::util::lock::lock;
 use lictor_state::catalog::View;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
@@ -78,7 +77,7 @@ pub(super) async fn run_watcher(
     mut rng: Rng,
 ) {
     let position = {
-        let watchers = &mut lock(&shared.watches).watchers;
+        let watchers = &mut shared.watches.lock().watchers;
         watchers.push((host, query, None));
         watchers.len() - 1
     };
@@ -90,7 +89,7 @@ pub(super) async fn run_watcher(
         let request = query.request(index);
         let Some(response) = agent.send(&request, &Value::Null).await else { continue };
         if query.service.is_none() && !query.allows_stale_results() {
-            let silence = lock(&shared.watches).longest_silence(started, Instant::now());
+            let silence = shared.watches.lock().longest_silence(started, Instant::now());
             if silence_max(host) < silence {
                 let silence = GoDuration(silence);
                 shared.report_violation(&format!(
@@ -106,7 +105,7 @@ pub(super) async fn run_watcher(
         let new_index = response.index;
         shared.record(started, &format!("`{request}` at {host}: {result} at index {new_index}"));
         index = new_index;
-        lock(&shared.watches).watchers[position].2 = Some(result);
+        shared.watches.lock().watchers[position].2 = Some(result);
         // A blocking query hides a lower index by waiting, so read it again without one.
         let should_read = !query.allows_stale_results() && rng.bool();
         if let Some(other) = shared.hosts.random_agent(&mut rng)
@@ -137,11 +136,11 @@ pub(super) async fn run_writer(shared: Arc<Shared>, mut rng: Rng) {
         let started = Instant::now();
         let path = format!("/v1/kv/{KEY}");
         let value = json!(value);
-        lock(&shared.audit).sent += 1;
+        shared.audit.lock().sent += 1;
         // Do not wait for an agent without a leader, so that the others keep seeing changes.
         if let Ok(Some(_)) = timeout(REQUEST_TIMEOUT, agent.put(&path, &value)).await {
-            lock(&shared.audit).acknowledged += 1;
-            lock(&shared.watches).writes.push((started, Instant::now()));
+            shared.audit.lock().acknowledged += 1;
+            shared.watches.lock().writes.push((started, Instant::now()));
         }
     }
 }

@@ -17,12 +17,12 @@ mod address;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
 use fastrand::Rng;
-use lictor_base::util::lock::lock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -247,7 +247,7 @@ impl SimHost {
 
 impl SharedNetwork {
     fn lock(&self) -> MutexGuard<'_, NetworkState> {
-        lock(&self.state)
+        self.state.lock()
     }
 }
 

@@ -6,8 +6,8 @@
 //! values, so its memory use is bounded.
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use dashmap::DashMap;
@@ -15,10 +15,10 @@ use foldhash::fast::RandomState;
 use lictor_api::{Metric, MetricSample, MetricsSnapshot};
 use lictor_base::model::config::telemetry::TelemetryConfig;
 use lictor_base::model::time::Now;
-use lictor_base::util::lock::lock;
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use crate::clock;
@@ -199,7 +199,7 @@ impl MetricsRecorder {
     }
 
     fn lock_intervals(&self) -> MutexGuard<'_, IntervalState> {
-        lock(&self.intervals)
+        self.intervals.lock()
     }
 }
 
@@ -249,7 +249,7 @@ impl HistogramFn for SharedHistogram {
 
 impl SharedHistogram {
     fn lock(&self) -> MutexGuard<'_, HistogramWindows> {
-        lock(&self.0)
+        self.0.lock()
     }
 }
 

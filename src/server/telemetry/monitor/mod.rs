@@ -4,15 +4,15 @@
 //! further lines are dropped. Once there is space again, the client first receives a line with the
 //! number of dropped lines. Without clients, this tracing layer adds no cost to events.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use lictor_api::LogSubscription;
 use lictor_base::model::limits::{MONITOR_LINES_MAX, MONITORS_MAX};
-use lictor_base::util::lock::lock;
 use lictor_config::LogLevel;
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tracing::level_filters::LevelFilter;
@@ -82,7 +82,7 @@ impl LogMonitors {
 
     fn update_watchers<T>(&self, change: impl FnOnce(&mut Vec<Arc<LogWatcher>>) -> T) -> T {
         let result = {
-            let _guard = lock(&self.update_lock);
+            let _guard = self.update_lock.lock();
             let mut watchers = (**self.watchers.load()).clone();
             let result = change(&mut watchers);
             self.watchers.store(Arc::new(watchers));

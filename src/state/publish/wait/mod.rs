@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use lictor_base::model::name::{KvKey, KvPrefix};
-use lictor_base::util::lock::lock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::catalog::reply::Topic;
@@ -107,7 +107,7 @@ impl TopicWaiters {
     }
 
     fn lock(&self) -> MutexGuard<'_, WaiterRegistry> {
-        lock(&self.registry)
+        self.registry.lock()
     }
 }
 

@@ -10,21 +10,21 @@ mod table;
 
 use std::hash::BuildHasher as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
 use foldhash::quality::FixedState;
 use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::table::ConsumerTable;
 use crate::model::limits::{CONSUMER_RECORDS_MAX, UNKNOWN_NAME_RECORDS_MAX};
 use crate::model::name::{NodeName, ServiceName};
 use crate::model::time::Now;
-use crate::util::lock::lock;
 
 /// The subject of a lookup. Cloning it does not allocate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -178,7 +178,7 @@ impl ConsumerLog {
         watches: i32,
     ) {
         let partition = self.partition(is_known);
-        if lock(&partition.table).record(name, consumer, time, watches) {
+        if partition.table.lock().record(name, consumer, time, watches) {
             partition.mark_truncated();
         }
     }
@@ -198,18 +198,18 @@ impl ConsumerLog {
     /// Takes the lookups that are waiting to be recorded, each with its client.
     pub fn take_queued(&self) -> Vec<QueuedLookup> {
         let mut lookups: Vec<_> =
-            lock(&self.known.queue).try_iter().take(KNOWN_QUEUED_MAX).collect();
-        lookups.extend(lock(&self.unknown.queue).try_iter().take(UNKNOWN_QUEUED_MAX));
+            self.known.queue.lock().try_iter().take(KNOWN_QUEUED_MAX).collect();
+        lookups.extend(self.unknown.queue.lock().try_iter().take(UNKNOWN_QUEUED_MAX));
         lookups
     }
 
     pub fn list(&self, is_selected: impl Fn(&LookupName) -> bool, now: Now) -> Vec<ConsumerRecord> {
-        [&self.known, &self.unknown].map(|it| lock(&it.table).list(&is_selected, now)).concat()
+        [&self.known, &self.unknown].map(|it| it.table.lock().list(&is_selected, now)).concat()
     }
 
     pub fn clear(&self) {
-        lock(&self.known.table).clear();
-        lock(&self.unknown.table).clear();
+        self.known.table.lock().clear();
+        self.unknown.table.lock().clear();
     }
 
     pub fn is_truncated(&self, is_known: bool) -> bool {

@@ -4,9 +4,10 @@ mod source;
 mod summary;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 pub use self::source::{Attribution, Author, ChangeSource};
@@ -17,7 +18,6 @@ use crate::model::marker::CONTAINER_STATE_INFIX;
 use crate::model::name::{NodeName, ServiceName};
 use crate::model::number::Revision;
 use crate::model::time::Now;
-use crate::util::lock::lock;
 
 /// At most [`RECENT_CHANGES_MAX`] recent changes. Clones share the same log.
 #[derive(Clone, Debug, Default)]
@@ -74,7 +74,7 @@ impl ChangeRecorder {
     /// Appends changes, evicting others if the log is full.
     pub fn extend(&self, entries: impl IntoIterator<Item = RecentChange>) {
         for entry in entries {
-            let mut log = lock(&self.0);
+            let mut log = self.0.lock();
             if log.entries.len() == RECENT_CHANGES_MAX {
                 log.evict(entry.time);
             }
@@ -86,14 +86,14 @@ impl ChangeRecorder {
     /// Returns the entries that no earlier call has returned or, with `includes_saved`, all.
     #[must_use]
     pub fn take_unsaved(&self, includes_saved: bool) -> Vec<RecentChange> {
-        let mut log = lock(&self.0);
+        let mut log = self.0.lock();
         let saved = log.entries.len().saturating_sub(std::mem::take(&mut log.unsaved));
         log.entries.iter().skip(if includes_saved { 0 } else { saved }).cloned().collect()
     }
 
     /// Inserts the newest of an earlier process's entries, as far as there is room.
     pub fn prepend_saved(&self, saved: Vec<RecentChange>) {
-        let mut log = lock(&self.0);
+        let mut log = self.0.lock();
         for entry in saved.into_iter().rev().take(RECENT_CHANGES_MAX - log.entries.len()) {
             log.entries.push_front(entry);
         }
@@ -103,7 +103,7 @@ impl ChangeRecorder {
     /// `since` is at least `started_at`, the agent's start time.
     #[must_use]
     pub fn snapshot(&self, started_at: Now) -> RecentChanges {
-        let log = lock(&self.0).clone();
+        let log = self.0.lock().clone();
         RecentChanges { since: log.since.max(started_at), ..log }
     }
 }

@@ -11,7 +11,6 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use lictor_base::model::config::forward::{ForwardConfig, Recursor};
 use lictor_base::model::limits::MISMATCHED_REPLIES_MAX;
-use lictor_base::util::lock::lock;
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
@@ -279,7 +278,7 @@ async fn each_query_has_random_port_id_and_case() {
         assert_eq!(format_fetched(&fetched), format!("NoError, {LONG_NAME} 60 A"));
         advance_clock(&forwarder, Duration::from_secs(120));
     }
-    let received = lock(&recursors[0].received).clone();
+    let received = recursors[0].received.lock().clone();
     let count = |mut values: Vec<String>| {
         values.sort();
         values.dedup();

@@ -1,12 +1,12 @@
 //! Tests the order in which recursors are queried, and which answer is used.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use expect_test::expect;
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::config::forward::{ForwardConfig, Recursor, RecursorStrategy};
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 
 use super::{
     LONG_TIMEOUT, RecursorScript, SHORT_TIMEOUT, a_query, advance_clock, check, config,
@@ -89,13 +89,13 @@ async fn looping_recursor_is_excluded_until_loop_ends() {
     let status = || forwarder.stats().recursors[0].1;
     probe().await;
     assert_eq!(status(), RecursorStatus::Good);
-    *lock(&back) = Some(Arc::clone(&forwarder));
+    *back.lock() = Some(Arc::clone(&forwarder));
     probe().await;
     assert_eq!(status(), RecursorStatus::Loops);
     let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "the recursors forward to this agent");
     assert_eq!(recursors[0].format_received_transports(), "", "a looping recursor is not queried");
-    *lock(&back) = None;
+    *back.lock() = None;
     probe().await;
     assert_eq!(status(), RecursorStatus::Good);
     advance_clock(&forwarder, Duration::from_secs(2));
@@ -261,7 +261,7 @@ async fn recursor_with_a_dead_upstream_does_not_delay_the_fallback() {
             .await,
     ];
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
-    lock(&forwarder.shared.upstreams.load().selector).record_missed_probe(recursors[0].address);
+    forwarder.shared.upstreams.load().selector.lock().record_missed_probe(recursors[0].address);
     // Waiting for the first recursor would retransmit the first query, and get its answer.
     for (name, ttl) in [("outside.example.", 5), ("db.example.", 60)] {
         let fetched = forwarder.answer_from_cache_or_recursors(a_query(name)).await;

@@ -1,11 +1,11 @@
 //! Tests the problem that no recursor is usable, and the addresses that `system` stands for.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::config::forward::{ForwardConfig, Recursor};
 use lictor_base::problems::{ProblemList, ProblemSource};
-use lictor_base::util::lock::lock;
+use parking_lot::Mutex;
 
 use super::{LONG_TIMEOUT, a_query, config, forwarder, start_recursors, test_options};
 use crate::forward::forwarder::{Forwarder, ForwarderOptions};
@@ -64,7 +64,7 @@ async fn loop_is_a_problem_until_the_recursor_is_removed() {
     let recursors = [ScriptedRecursor::start(&[&[Answer]], &[], loops).await];
     let forwarder = Arc::new(forwarder(&config(&recursors, LONG_TIMEOUT), test_options()));
     let cause = watch_cause(&forwarder);
-    *lock(&back) = Some(Arc::clone(&forwarder));
+    *back.lock() = Some(Arc::clone(&forwarder));
     probe_twice(&forwarder).await;
     assert!(cause().ends_with("forwards back to this agent"), "{}", cause());
     forwarder.reconfigure(&ForwardConfig::default()).await.unwrap();

@@ -17,15 +17,15 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use lictor_base::model::limits::{
     DNS_TCP_BUFFER_EXEMPT_BYTES, DNS_TCP_BUFFERED_BYTES_MAX, DNS_TCP_BUSY_IDLE_TIMEOUT,
     DNS_TCP_EVICTING_MAX, DNS_TCP_IDLE_TIMEOUT,
 };
-use lictor_base::util::lock::lock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 pub(super) struct ConnectionSlots {
@@ -154,7 +154,7 @@ impl ConnectionSlots {
     }
 
     fn lock(&self) -> MutexGuard<'_, SlotTable> {
-        lock(&self.table)
+        self.table.lock()
     }
 }
 
