@@ -97,7 +97,7 @@ class Rollout:
             self.verify(agent, f"{agent.name} is {version}")
 
     def upgrade_with_hold(self, binary):
-        """A replaced primary stays out of DNS until it is released. Its conversion prevents a rollback to 0.10.0."""
+        """A replaced primary stays out of DNS until it is released."""
         first = self.cluster.servers[0]
         for number, status in [(1, "passing"), (2, "passing"), (1, "critical"), (1, "passing")]:
             must(first, "PUT", "catalog/register", {
@@ -105,9 +105,6 @@ class Rollout:
                 "Service": {"Service": "pg", "Priority": number, "Failback": False},
                 "Check": {"Name": "ready", "ServiceID": "pg", "Status": status},
             })
-        if must(first, "GET", "health/service/pg")[0]["Service"].get("Failback") is not False:
-            print("the old version has no failover holds")
-            return
         for agent in self.agents:
             self.replace(agent, binary)
             self.wait_for_addresses("pg", {"192.0.2.2"})
