@@ -369,16 +369,12 @@ mod tests {
 
     #[test]
     fn caller_cannot_claim_a_principal_that_bypasses_acls() {
-        let token = Principal::from_secret(Some("secret"));
-        for (claimed, expected) in [
-            (json!("Agent"), Principal::Anonymous),
-            (json!("Services"), Principal::Anonymous),
-            (json!("Dns"), Principal::Anonymous),
-            (json!({ "Token": "secret" }), token),
-        ] {
-            let decoded: RemotePrincipal = decode_message(&encode_message(&claimed)).unwrap();
-            assert_eq!(Principal::from(&decoded), expected);
+        let decode = |claimed| decode_message::<RemotePrincipal>(&encode_message(&claimed));
+        for claimed in ["Agent", "Services", "Dns"] {
+            assert!(decode(json!(claimed)).is_err(), "{claimed}");
         }
+        let decoded = decode(json!({ "Token": "secret" })).unwrap();
+        assert_eq!(Principal::from(&decoded), Principal::from_secret(Some("secret")));
     }
 
     #[test]

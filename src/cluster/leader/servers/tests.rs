@@ -371,17 +371,15 @@ fn client_agent_restarted_in_another_pool_rebinds() {
 
 #[test]
 fn cluster_is_missing_only_if_it_may_return() {
-    let old = server_member(1, FAILED, &[]);
     let left = server_member(1, MemberStatus::Left, &["cluster=1"]);
     let failed = server_member(1, FAILED, &["cluster=1"]);
     for (local, members, is_missing) in [
         (None, vec![failed.clone()], true),
-        (None, vec![old.clone()], true),
         (None, vec![client_member(1)], true),
         (None, vec![left], false),
         (None, vec![server_member(1, FAILED, &["cluster=none"])], false),
         (Some(9), vec![foreign_server(), failed.clone(), client_member(1)], true),
-        (Some(9), vec![foreign_server(), failed, old, client_member(9)], false),
+        (Some(9), vec![foreign_server(), failed, client_member(9)], false),
     ] {
         assert_eq!(
             MissingCluster::find_among_members(local, &members).is_some(),

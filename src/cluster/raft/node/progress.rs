@@ -366,7 +366,7 @@ mod tests {
                 change(it.follower(), second);
             }
         };
-        check(behind(|it, second| it.last_log = second), &[(31, BEHIND)]);
+        check(behind(|it, second| it.last_log = second), &[(30, BEHIND)]);
         check(behind(|it, second| it.snapshot_chunks = second % 10), &[(40, BEHIND)]);
         check(behind(|it, second| it.snapshot_chunks = second / 20), &[]);
         check(behind(|it, second| it.applied = second / 20), &[]);

@@ -52,11 +52,11 @@ async fn refusal_includes_reason() {
         (unknown_lane, "this agent knows no lane 9: update it"),
         (
             newer,
-            "this agent supports RPC version 1, the connecting agent version 4: update this agent",
+            "this agent supports RPC version 2, the connecting agent version 4: update this agent",
         ),
         (
             older,
-            "this agent supports RPC version 1, the connecting agent version 0: update the connecting agent",
+            "this agent supports RPC version 2, the connecting agent version 0: update the connecting agent",
         ),
     ];
     for (sent, reason) in cases {
