@@ -209,7 +209,8 @@ impl<'a> DifferenceFinder<'a> {
     }
 
     fn add(&mut self, service: &Service, check: Option<&CheckId>, revision: Option<Revision>) {
-        let (service, instance) = (service.name.clone(), service.id.clone());
+        let instance = service.id.clone();
+        let service = service.name.clone();
         self.differences.insert(Difference { service, instance, check: check.cloned(), revision });
     }
 }

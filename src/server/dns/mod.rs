@@ -147,7 +147,8 @@ impl DnsServer {
         let zones = zone_files.zones();
         let diagnostics = &catalog.diagnostics;
         let is_superseded = catalog.backend.raft().is_some_and(|it| it.superseded_by().is_some());
-        let (catalog, tokens) = (catalog.dns_catalog(), Arc::clone(&catalog.resolver));
+        let tokens = Arc::clone(&catalog.resolver);
+        let catalog = catalog.dns_catalog();
         let mut responder =
             DnsResponder::new(catalog, tokens, dns, zones, Arc::clone(&forwarder), rng);
         responder.consumers.clone_from(&diagnostics.consumers);

@@ -126,7 +126,8 @@ impl KvClient {
             else {
                 continue;
             };
-            let (kind, key) = (*kind, self.choose_key(*kind));
+            let kind = *kind;
+            let key = self.choose_key(kind);
             self.send_and_record_request(number, kind, key).await;
         }
     }

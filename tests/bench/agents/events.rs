@@ -113,7 +113,8 @@ impl Benchmark {
         self.fleet.has_daily_traffic.store(true, Ordering::Relaxed);
         // The first reports fill the servers' lists of consumers.
         sleep(Duration::from_secs_f64(seconds / 2.0)).await;
-        let (cpu, _) = (self.site.server_cpu(), self.take_tally());
+        let cpu = self.site.server_cpu();
+        self.take_tally();
         sleep(Duration::from_secs_f64(seconds)).await;
         let cpu = self.cpu_per_server_since(cpu);
         let tally = self.take_tally();

@@ -452,7 +452,8 @@ async fn crash_just_after_maintenance_does_not_revive_the_old_result() {
 #[tokio::test(start_paused = true)]
 async fn result_that_was_stored_during_maintenance_does_not_apply_after_it() {
     let mut machine = Machine::start(web(600)).await;
-    let (agent, path) = (&machine.harness.agent, machine.dir.path().join("agent/states.json"));
+    let agent = &machine.harness.agent;
+    let path = machine.dir.path().join("agent/states.json");
     agent.set_service_maintenance(&service_id("web"), Some(String::new())).await.unwrap();
     advance_time(seconds(2)).await;
     let states = fs::read(&path).unwrap();

@@ -199,7 +199,8 @@ fn provider_offers_only_configured_key_exchange_groups() {
 fn consul_ca_can_issue_certificates() {
     let fixture = tempfile::tempdir().unwrap();
     let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/tls");
-    let (ca, key) = (here.join("consul-agent-ca.pem"), here.join("consul-agent-ca-key.pem"));
+    let ca = here.join("consul-agent-ca.pem");
+    let key = here.join("consul-agent-ca-key.pem");
     let authority = CertificateAuthority::read(&ca, &key).unwrap();
     let subject = CertificateSubject {
         names: vec!["a.b".to_owned()],

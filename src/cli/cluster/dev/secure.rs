@@ -49,7 +49,8 @@ impl ClusterSecurity {
         // Only the owner may read the secrets, regardless of the cluster directory's permissions.
         std::fs::DirBuilder::new().mode(0o700).create(&path).map_err(CliError::File)?;
         let path_to = |name: &str| path.join(name);
-        let (ca, ca_key) = (path_to(CA_FILE), path_to("consul-agent-ca-key.pem"));
+        let ca = path_to(CA_FILE);
+        let ca_key = path_to("consul-agent-ca-key.pem");
         let created = create::create_ca("lictor dev", &[], validity_from_now(CERT_VALIDITY_DAYS))
             .map_err(tls_to_cli_error)?;
         write_pem_files(&created, &ca, &ca_key)?;

@@ -177,10 +177,10 @@ fn deregister(flags: &DeregisterFlags, output: &mut Output) -> Result<(), CliErr
             ));
         }
         (None, [file]) if !file.exists() => {
-            let (file, text) = (file.display(), "no such file or directory");
+            let file = file.display();
             let hint =
                 format!("`-id {}` selects a service by its ID", quote_for_shell(&file.to_string()));
-            return Err(CliError::with_hint(format!("{file}: {text}"), hint));
+            return Err(CliError::with_hint(format!("{file}: no such file or directory"), hint));
         }
         (None, files) => {
             load_definitions(files)?.config.services.iter().map(|it| it.id.to_string()).collect()

@@ -134,7 +134,8 @@ impl CatalogVersion {
             entry.service = Some(name.clone());
         }
         if let RowChange::Check(_, Some(check)) = change {
-            let (id, find) = (instance.map(|it| it.0), |id: String| node.checks.get(id.as_str()));
+            let id = instance.map(|it| it.0);
+            let find = |id: String| node.checks.get(id.as_str());
             (entry.kind, entry.id) = (ChangeSubject::Check, check.id.to_string());
             entry.is_in_maintenance = maintenance_check_ids(id).any(|id| find(id).is_some());
             let container =

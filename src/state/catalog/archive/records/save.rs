@@ -130,7 +130,8 @@ fn to_consul_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
 /// holds a table's last-modified index. Consul sees only the index of a table named `lictor`, and
 /// ignores the fields with the row.
 fn embed_row_in_index_record(catalog: &Catalog, key: &RowKey) -> Option<(u8, Value)> {
-    let (key, row) = (key.to_bytes().into(), catalog.row(key)?.into());
+    let row = catalog.row(key)?.into();
+    let key = key.to_bytes().into();
     Some((
         record_type::INDEX,
         map([
