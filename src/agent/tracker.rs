@@ -209,7 +209,8 @@ impl CheckTracker {
     /// its regular run.
     pub(crate) fn resume_last_result(&mut self, id: &CheckId, at: Now, streak: ResultStreak) {
         let Some(run) = self.checks.get_mut(id) else { return };
-        (run.last_result_at, run.threshold.streak) = (Some(at), streak);
+        run.last_result_at = Some(at);
+        run.threshold.streak = streak;
         if run.critical_since.is_none() {
             self.schedule.skip_first_run(id);
         }

@@ -221,7 +221,8 @@ impl ClusterSummary {
             {
                 let next_step = "use a token with agent:read to see it";
                 let mut generic = AgentProblem::warning("", "the agent has a problem", next_step);
-                (generic.severity, generic.since) = (severity, since);
+                generic.severity = severity;
+                generic.since = since;
                 self.facts.others.push(Problem::from_agent(node.as_str(), &generic));
             }
         }

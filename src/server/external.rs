@@ -122,8 +122,8 @@ impl ExternalAccess {
             match result.as_ref().and_then(|it| it.status) {
                 Some(HealthStatus::Passing | HealthStatus::Warning) => return result,
                 Some(HealthStatus::Critical) => {
-                    (deadline, is_confirmed) =
-                        (deadline.min(Instant::now() + RPC_MARGIN / 2), true);
+                    deadline = deadline.min(Instant::now() + RPC_MARGIN / 2);
+                    is_confirmed = true;
                 }
                 None => {}
             }

@@ -615,7 +615,8 @@ fn unexplained_dependencies(manifest: &str) -> Vec<String> {
             if !is_explained && first_word != family {
                 violations.push(format!("Cargo.toml:{number}: `{name}` has no reason above it"));
             }
-            (family, is_explained) = (first_word, false);
+            family = first_word;
+            is_explained = false;
         }
     }
     violations

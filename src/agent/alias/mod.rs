@@ -140,7 +140,8 @@ pub(crate) fn reevaluate_alias_checks(
         if check.life != life || check.status != state.status || check.output != state.output {
             let check = Arc::make_mut(check);
             check.set_status(state.status);
-            (check.output, check.life) = (state.output, life);
+            check.output = state.output;
+            check.life = life;
             is_changed = true;
         }
     }

@@ -119,7 +119,8 @@ impl ContainerInventory {
                 container.discard_running_inspection();
             }
             "die" | "died" => {
-                (container.run, container.has_exit_event) = (None, true);
+                container.run = None;
+                container.has_exit_event = true;
                 container.discard_running_inspection();
             }
             _ => {}
@@ -137,7 +138,8 @@ impl ContainerInventory {
     /// Marks all containers for inspection, and forgets the requests of the previous connection.
     pub(super) fn expire_all(&mut self) {
         for container in self.0.values_mut() {
-            (container.is_current, container.inspection) = (false, Inspection::Idle);
+            container.is_current = false;
+            container.inspection = Inspection::Idle;
         }
     }
 
@@ -156,7 +158,8 @@ impl ContainerInventory {
             let mut container = before.remove(&id).unwrap_or_default();
             container.set_listed_state(state);
             if !container.is_current && container.inspection == Inspection::Idle {
-                (container.is_current, container.inspection) = (true, Inspection::InProgress);
+                container.is_current = true;
+                container.inspection = Inspection::InProgress;
                 due.push(id.clone());
             }
             self.0.insert(id, container);
@@ -268,7 +271,8 @@ impl TrackedContainer {
             self.run = None;
             self.discard_running_inspection();
         }
-        (self.listed_state, self.is_current) = (state, false);
+        self.listed_state = state;
+        self.is_current = false;
     }
 
     fn discard_running_inspection(&mut self) {
@@ -278,8 +282,10 @@ impl TrackedContainer {
     }
 
     fn forget_previous_run(&mut self) {
-        (self.started_at, self.has_exit_event) = (None, false);
-        (self.stop_requested_at, self.early_signal) = (None, None);
+        self.started_at = None;
+        self.has_exit_event = false;
+        self.stop_requested_at = None;
+        self.early_signal = None;
         self.crash_problems.clear();
     }
 
@@ -316,7 +322,8 @@ impl TrackedContainer {
         self.swarm_slot = details.swarm_slot().map(str::to_owned);
         self.network_owner = details.network_owner().map(str::to_owned);
         self.has_node_address = details.addresses().any(|(_, ip)| ip == context.node_address);
-        (self.run, self.failures) = (ContainerRun::new(&details, context), 0);
+        self.run = ContainerRun::new(&details, context);
+        self.failures = 0;
         self.started_at = Some(details.state.started_at);
     }
 

@@ -96,7 +96,8 @@ impl ProbeRequest {
         };
         let Some(next) = next.filter(is_allowed) else { return false };
         if becomes_get {
-            (self.method, self.body) = (Method::GET, String::new());
+            self.method = Method::GET;
+            self.body = String::new();
             self.remove_headers(&BODY_HEADERS);
         }
         if !self.keeps_credentials(&next, policy) {

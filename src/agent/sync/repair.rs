@@ -30,7 +30,8 @@ impl RepairSchedule {
     /// conflict that persists.
     pub(super) fn schedule(&mut self, now: Now) -> bool {
         if STABLE_AFTER <= now.since(self.repaired_at) {
-            (self.delay, self.conflict_started) = (Duration::ZERO, now);
+            self.delay = Duration::ZERO;
+            self.conflict_started = now;
             self.repairs = 0;
         }
         self.due = Some(now.max(self.repaired_at.after(self.delay)));

@@ -132,7 +132,8 @@ impl BaselineCache {
         }
         let compressed = previous.remove(&id).or(uploaded)?;
         if GENERATION_BYTES_MAX < *current_bytes {
-            (*previous, *current_bytes) = (std::mem::take(current), 0);
+            *previous = std::mem::take(current);
+            *current_bytes = 0;
         }
         *current_bytes += compressed.len() + ENTRY_OVERHEAD_BYTES;
         current.insert(id, compressed.clone());

@@ -74,7 +74,8 @@ impl CatalogCache {
     }
 
     fn start_switch(&self, state: &mut CatalogCacheState) {
-        (state.revision_min, state.epoch) = (Revision(0), state.epoch + 1);
+        state.revision_min = Revision(0);
+        state.epoch += 1;
         state.unwritten.needs_rewrite = true;
         self.shared.needs_save.notify_one();
         state.switch = ClusterSwitch::Registering;

@@ -170,7 +170,9 @@ mod tests {
                 prefetch: None,
                 prefetch_pause: Duration::ZERO,
             },
-            expect![[r#"\x86\xa7changed\x91\x92\x81\xa7service\xa3web\xc4.\x84\xa8revision\t\xa5nodes\x90\xa9unchanged\x91\xa2n1\xacis_too_large\xc2\xa9is_behind\xc2\xa9is_leader\xc2\xa8revision\n\xa3age\x82\xa4secs\x02\xa5nanos\x00\xachas_baseline\xc2"#]],
+            expect![[
+                r#"\x86\xa7changed\x91\x92\x81\xa7service\xa3web\xc4.\x84\xa8revision\t\xa5nodes\x90\xa9unchanged\x91\xa2n1\xacis_too_large\xc2\xa9is_behind\xc2\xa9is_leader\xc2\xa8revision\n\xa3age\x82\xa4secs\x02\xa5nanos\x00\xachas_baseline\xc2"#
+            ]],
         );
     }
 

@@ -386,7 +386,9 @@ pub(super) fn restore_cache(
         excerpts.mark_outdated_if_provisional(&key);
     }
     for log in log {
-        (confirmed, is_outage, servers) = (log.confirmed, log.is_outage, log.servers);
+        confirmed = log.confirmed;
+        is_outage = log.is_outage;
+        servers = log.servers;
         revision_min = revision_min.max(log.revision_min);
         for page in log.pages {
             // The page was valid when it arrived.

@@ -38,7 +38,8 @@ impl StaticZone {
         if path().len() == 0
             && let Some(apex_zone) = Self::from_apex_records(name.clone(), records)
         {
-            (self.soa, self.negative_ttl) = (apex_zone.soa, apex_zone.negative_ttl);
+            self.soa = apex_zone.soa;
+            self.negative_ttl = apex_zone.negative_ttl;
         }
     }
 }

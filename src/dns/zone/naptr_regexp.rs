@@ -54,7 +54,8 @@ fn validate_and_count_groups(mut rest: &[u8]) -> Option<u8> {
             }
             ([b'[', rest @ ..], _) => (LastRegexToken::Atom, skip_bracket_expression(rest)?),
             ([b'(', rest @ ..], _) => {
-                (groups, open) = (groups.checked_add(1)?, open + 1);
+                groups = groups.checked_add(1)?;
+                open += 1;
                 (LastRegexToken::GroupStart, rest)
             }
             ([b')', ..], LastRegexToken::Start) if 0 < open => return None,

@@ -215,7 +215,10 @@ impl SourceMap {
         let mut before = 0_usize;
         marks.iter().filter_map(move |mark| {
             if mark.source != text {
-                (text, line, column, before) = (mark.source, 1, 1, 0);
+                text = mark.source;
+                line = 1;
+                column = 1;
+                before = 0;
             }
             let SourceText { name, content, escapes } =
                 self.sources.get(usize::try_from(text).ok()?)?;

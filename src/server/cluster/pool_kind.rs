@@ -67,7 +67,8 @@ mod tests {
     fn own_port_comes_before_the_default_port() {
         let mut config = Config::new(false);
         assert_eq!(*PoolKind::Lan.seed_ports(&config), [8301]);
-        (config.ports.serf_lan, config.ports.serf_wan) = (Some(0), Some(9302));
+        config.ports.serf_lan = Some(0);
+        config.ports.serf_wan = Some(9302);
         assert_eq!(*PoolKind::Lan.seed_ports(&config), [8301]);
         assert_eq!(*PoolKind::Wan.seed_ports(&config), [9302, 8302]);
     }

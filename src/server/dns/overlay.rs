@@ -148,7 +148,8 @@ impl DnsOverlay {
                 let Command::Register(registration) = command else { continue };
                 if !self.is_authorized(registration, &view, local, own) {
                     // The checks still apply to an instance that is already registered.
-                    (registration.node_info, registration.service) = (None, None);
+                    registration.node_info = None;
+                    registration.service = None;
                 }
             }
             overlay_own_commands(&mut view, &self.node, &commands, clock::now());

@@ -73,7 +73,8 @@ impl QueryMetrics {
 
     /// Starts timing a batch of queries.
     pub(crate) fn start_batch_timer(&mut self) -> Instant {
-        (self.answered, self.answered_ptr) = (0, 0);
+        self.answered = 0;
+        self.answered_ptr = 0;
         clock::monotonic()
     }
 

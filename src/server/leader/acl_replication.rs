@@ -43,7 +43,8 @@ impl LeaderTask for AclReplicator {
                     sleep(BATCH_DELAY).await;
                 }
                 Err(reason) => {
-                    (wait, failures) = (Duration::ZERO, failures.saturating_add(1));
+                    wait = Duration::ZERO;
+                    failures = failures.saturating_add(1);
                     if failures == FAILURES_BEFORE_WARNING {
                         let cause =
                             format!("cannot replicate ACLs from the primary datacenter: {reason}");

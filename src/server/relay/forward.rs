@@ -104,7 +104,8 @@ impl<D: Dialer> ServerRelayInner<D> {
                     overloaded.insert(server);
                     self.back_off_if_next_is_overloaded(&overloaded).await;
                     deadline = Instant::now() + self.hold_timeout;
-                    (request, body) = (repeat_request(&head, started), RelayBody::Buffered(copy));
+                    request = repeat_request(&head, started);
+                    body = RelayBody::Buffered(copy);
                     continue;
                 }
                 Some(Ok(mut response)) => {
@@ -120,7 +121,8 @@ impl<D: Dialer> ServerRelayInner<D> {
                         return Ok(response);
                     }
                     deadline = Instant::now() + self.hold_timeout;
-                    (request, body) = (repeat_request(&head, started), EMPTY_BODY);
+                    request = repeat_request(&head, started);
+                    body = EMPTY_BODY;
                     continue;
                 }
                 Some(Err(error)) if error.is_caused_by_body() => {
@@ -129,7 +131,8 @@ impl<D: Dialer> ServerRelayInner<D> {
                 Some(Err(error)) => error,
                 None => {
                     head.uri = non_blocking_uri.take().unwrap_or_default();
-                    (request, body) = (Request::from_parts(head.clone(), ()), EMPTY_BODY);
+                    request = Request::from_parts(head.clone(), ());
+                    body = EMPTY_BODY;
                     continue;
                 }
             };

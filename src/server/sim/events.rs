@@ -11,7 +11,8 @@ use crate::sim::script::{NodeAction, NodeSelector, ScriptAction, ScriptStep, Sim
 use crate::sim::site::Protection;
 
 pub(super) fn add_applications(script: &mut SimScript, rng: &mut Rng) {
-    (script.has_applications, script.has_databases) = (true, true);
+    script.has_applications = true;
+    script.has_databases = true;
     script.has_new_ports = script.seed.is_multiple_of(2);
     // The applications add their own load.
     script.clients = 1;

@@ -52,7 +52,8 @@ impl FleetBuilder {
         let queue = Duration::from_millis(self.rng.u64(100..=2_000));
         self.script.link =
             Some(LinkCapacity { kbit_per_second: self.rng.u64(2_000..=6_000), queue });
-        (self.script.request_kinds, self.script.has_databases) = (vec![KvRequestKind::Set], false);
+        self.script.request_kinds = vec![KvRequestKind::Set];
+        self.script.has_databases = false;
         let [some, mut others] = self.divide_agents(12);
         others.push(NodeSelector::All);
         let lag = NodeAction::Lag(Duration::from_millis(self.rng.u64(100..=750)));

@@ -113,7 +113,8 @@ impl NameClaims {
 /// timestamp is the simulation's start time, which stays valid for the whole run.
 fn build_add_if_absent_update(number: u16, address: Ipv4Addr) -> Vec<u8> {
     let mut message = Message::query();
-    (message.metadata.id, message.metadata.op_code) = (number, OpCode::Update);
+    message.metadata.id = number;
+    message.metadata.op_code = OpCode::Update;
     message.add_query(Query::query(ZONE.parse().unwrap(), RecordType::SOA));
     let mut is_free = Record::update0(numbered_zone_name(number), 0, RecordType::ANY);
     is_free.dns_class = DNSClass::NONE;

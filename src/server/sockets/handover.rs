@@ -112,7 +112,8 @@ mod tests {
     /// Binds DNS on `0.0.0.0`, and returns the sockets as the next process inherits them.
     fn restart(port: u16, is_dual_stack: bool, inherited: InheritedSockets) -> InheritedSockets {
         let mut config = Config::new(true);
-        (config.client_addrs, config.ports.dns) = (vec![Ipv4Addr::UNSPECIFIED.into()], Some(port));
+        config.client_addrs = vec![Ipv4Addr::UNSPECIFIED.into()];
+        config.ports.dns = Some(port);
         let mut binder = DualStackBinder::new(is_dual_stack);
         let mut next = InheritedSockets::default();
         for (udp, tcp) in bind_unencrypted_dns(&config, &mut binder, inherited).unwrap() {

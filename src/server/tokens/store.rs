@@ -135,7 +135,8 @@ impl AgentTokenStore {
                 && resolve_token(resolver, &Principal::Token(secret)).await
                     == Err(TokenError::Denied)
             {
-                (*new, is_complete) = (old, false);
+                *new = old;
+                is_complete = false;
             }
         }
         self.apply_configured(after);

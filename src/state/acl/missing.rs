@@ -64,7 +64,8 @@ impl MissingRules {
         }
         let (access, sum) =
             by_token.entry(accessor).or_default().entry(subject).or_insert((rule.access, 0));
-        (*access, *sum) = (rule.access.max(*access), sum.saturating_add(count));
+        *access = rule.access.max(*access);
+        *sum = sum.saturating_add(count);
     }
 
     /// Returns all missing rules, grouped by token.

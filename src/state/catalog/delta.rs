@@ -119,8 +119,8 @@ impl ServiceEntry {
     ) {
         let since = self.revision_without_output();
         let is_older = revision < self.revision;
-        (self.revision, self.output_changes) =
-            (self.revision.max(revision), OutputChanges::default());
+        self.revision = self.revision.max(revision);
+        self.output_changes = OutputChanges::default();
         if is_older || since == Revision(0) || self.instances.len() < LARGE_SERVICE_MIN {
             self.changes.0 = None;
             return;

@@ -140,7 +140,8 @@ impl TcpClient {
             let Some(answer) = self.buffer.get(at + 2..end) else { break };
             stats.bytes += answer.len() as u64;
             stats.invalid += u64::from(!query::is_expected(answer, Some(sent), expected));
-            (at, count) = (end, count + 1);
+            at = end;
+            count += 1;
         }
         self.buffer.drain(..at);
         stats.answers += count as u64;

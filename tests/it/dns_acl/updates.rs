@@ -18,7 +18,8 @@ async fn repeated_id_0_update_applies_only_when_encrypted() {
         for transport in TestTransport::ALL {
             let name = format!("{role}-{transport:?}.dyn.test.");
             let mut deletion = a_record(&name);
-            (deletion.dns_class, deletion.ttl) = (DNSClass::NONE, 0);
+            deletion.dns_class = DNSClass::NONE;
+            deletion.ttl = 0;
             let add = signed_update([a_record(&name)]);
             let delete = signed_update([deletion]);
             for update in [&add, &delete, &add] {

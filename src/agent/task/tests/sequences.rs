@@ -188,7 +188,8 @@ impl Site {
         }
         match event {
             ToggleProcess => {
-                (self.stopped_at, self.started_at) = (self.stopped_at.xor(Some(now)), now);
+                self.stopped_at = self.stopped_at.xor(Some(now));
+                self.started_at = now;
                 self.update_probes();
             }
             ToggleAgentMaintenance => self.toggle_maintenance(0, json!("web"), now).await,
@@ -244,7 +245,8 @@ impl Site {
             let covers_node = target.get("node").is_some();
             for check in self.periodic_checks.iter_mut().filter(|it| covers_node || !it.is_of_node)
             {
-                (check.grace_end, check.passes_at) = (Some(now.after(FIRST_RUN_MAX)), None);
+                check.grace_end = Some(now.after(FIRST_RUN_MAX));
+                check.passes_at = None;
             }
             self.is_unproven = true;
         }

@@ -74,7 +74,8 @@ impl CacheTable {
     pub(super) fn find_or_insert(&mut self, key: &CacheKey, acl: &Authorizer) -> Arc<Entry> {
         let now = Instant::now();
         if let Some(slot) = self.slots.get_mut(key).filter(|it| it.entry.acl.has_same_rules(acl)) {
-            (slot.used_at, slot.is_reused) = (now, true);
+            slot.used_at = now;
+            slot.is_reused = true;
             return Arc::clone(&slot.entry);
         }
         self.remove_key(key);
@@ -108,7 +109,8 @@ impl CacheTable {
         let bytes = key.overhead_bytes() + response.body.len();
         self.bytes = self.bytes + bytes - std::mem::replace(&mut slot.bytes, bytes);
         entry.state.send_modify(|state| {
-            (state.known_at, state.known_age) = (Instant::now(), age_of(&response.headers));
+            state.known_at = Instant::now();
+            state.known_age = age_of(&response.headers);
             state.version += 1;
             state.response = Some(Arc::new(response));
         });
@@ -201,7 +203,8 @@ impl Entry {
 
     pub(super) fn set_refresh(&self, refresh: Refresh, outage: Option<Duration>) {
         self.state.send_if_modified(|state| {
-            (state.known_age, state.known_at) = (state.age(outage), Instant::now());
+            state.known_age = state.age(outage);
+            state.known_at = Instant::now();
             std::mem::replace(&mut state.refresh, refresh) != refresh
         });
     }

@@ -63,7 +63,8 @@ impl PrefixLock<'_> {
                     if !is_held {
                         return;
                     }
-                    (index, failures) = (found.index, 0);
+                    index = found.index;
+                    failures = 0;
                 }
                 Err(_) if failures < self.retries_max => {
                     failures += 1;

@@ -156,8 +156,10 @@ impl InstanceStatusReport {
         let vanished = vanished_from.is_some();
         let mut check = HealthCheck::default();
         let node = vanished_from.map_or_else(|| node.to_owned(), String::from);
-        (check.node, check.service_id) = (node.clone(), id.clone());
-        (check.cause, check.output) = (CheckCause::Failed, cause);
+        check.node.clone_from(&node);
+        check.service_id.clone_from(&id);
+        check.cause = CheckCause::Failed;
+        check.output = cause;
         Self { id, node, checks: vec![check], crashed: !vanished, vanished, ..Self::default() }
     }
 
@@ -323,7 +325,8 @@ impl StatusReport {
         let full = data.servers.into_iter().filter(|server| server.disk_full);
         let full_disks = full.map(|server| server.name).collect();
         let StatusData { leader, failing_open, .. } = data;
-        (summary.leader, summary.leader_node) = (leader.clone(), leader_node.clone());
+        summary.leader.clone_from(&leader);
+        summary.leader_node.clone_from(&leader_node);
         summary.full_disks.clone_from(&full_disks);
         let report = Self { summary, nodes, services, ..Self::default() };
         Self { leader, leader_node, full_disks, failing_open, ..report }
@@ -345,7 +348,8 @@ impl ServiceStatusReport {
     /// Counts a hold. An agent's maintenance check takes the place of the hold's own check, so it
     /// receives the hold's cause here.
     pub(super) fn add_hold(&mut self, held: &ReportedInstance) {
-        (self.holds, self.state) = (self.holds + 1, self.state.min(ServiceState::Warning));
+        self.holds += 1;
+        self.state = self.state.min(ServiceState::Warning);
         for check in self.instances.iter_mut().flat_map(|it| &mut it.checks) {
             if check.cause == CheckCause::Maintenance
                 && check.node.eq_ignore_ascii_case(held.node.as_str())

@@ -118,7 +118,8 @@ impl TrafficBudget {
     /// Ends the effect of probes that have failed because of a partition, which is now over.
     pub(super) fn record_reconnection(&mut self, now: Now) {
         if !self.has_queue() {
-            (self.probe_sent_at, self.failed_probes) = (None, 0);
+            self.probe_sent_at = None;
+            self.failed_probes = 0;
             self.set_rate(GOSSIP_BYTES_PER_SECOND_MAX, now);
         }
     }
@@ -128,7 +129,8 @@ impl TrafficBudget {
     }
 
     fn set_rate(&mut self, rate: u64, now: Now) {
-        (self.used, self.updated_at) = (self.used_at(now), now);
+        self.used = self.used_at(now);
+        self.updated_at = now;
         self.rate = rate.clamp(GOSSIP_BYTES_PER_SECOND_MIN, GOSSIP_BYTES_PER_SECOND_MAX);
     }
 

@@ -272,7 +272,8 @@ impl Membership {
         let now = self.outbox.now;
         let LocalMemberState::Yielding(conflict) = &mut self.local.state else { return };
         if std::mem::take(&mut conflict.is_reported_alive) && outcome == ExchangeOutcome::Answered {
-            (conflict.reported_alive_at, conflict.reported_gone_at) = (now, None);
+            conflict.reported_alive_at = now;
+            conflict.reported_gone_at = None;
             if is_direct {
                 conflict.answered_at = Some(now);
                 self.confirm_and_log_conflict();

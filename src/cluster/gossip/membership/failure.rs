@@ -198,8 +198,8 @@ impl FailureDetector {
                 check.suspected_for += ROUND_PERIOD;
             }
             (State::Suspect, _) => {
-                (check.suspected, check.suspected_for) =
-                    (Some(member.incarnation()), Duration::ZERO);
+                check.suspected = Some(member.incarnation());
+                check.suspected_for = Duration::ZERO;
             }
         }
         let rounds_min =

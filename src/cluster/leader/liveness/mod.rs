@@ -162,7 +162,8 @@ impl LivenessJudge {
 
     pub fn record_ping(&mut self, now: Now, name: &NodeName, outcome: PingOutcome) {
         let Some(inquiry) = self.inquiries.get_mut(name) else { return };
-        (inquiry.is_ping_running, inquiry.last_ping) = (false, Some(outcome));
+        inquiry.is_ping_running = false;
+        inquiry.last_ping = Some(outcome);
         if outcome == PingOutcome::Answered {
             inquiry.answered_at = Some(now);
         }
@@ -278,7 +279,8 @@ impl LivenessJudge {
         let needed = due.partition_point(|it| !it.has_failed_ping());
         let limit = (running + needed).clamp(PINGS_RUNNING_DEFAULT, self.pings_running_max);
         for inquiry in due.into_iter().take(limit.saturating_sub(running)) {
-            (inquiry.ping_sent_at, inquiry.is_ping_running) = (Some(now), true);
+            inquiry.ping_sent_at = Some(now);
+            inquiry.is_ping_running = true;
             plan.pings
                 .extend(inquiry.node.gossip_address.map(|to| (inquiry.node.name.clone(), to)));
         }

@@ -48,7 +48,8 @@ impl Site {
     fn cut_off(&mut self, agents: std::ops::Range<usize>, opinion: GossipOpinion) {
         for agent in &mut self.agents[agents] {
             agent.node.opinion = opinion;
-            (agent.ping, agent.is_calling) = (PingOutcome::Unanswered, false);
+            agent.ping = PingOutcome::Unanswered;
+            agent.is_calling = false;
         }
     }
 

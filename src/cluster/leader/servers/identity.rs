@@ -156,7 +156,8 @@ impl ClusterBinding {
                 next = Some(cluster.id);
                 self.early_recovery = recovered.map(|id| (id, now)).or(self.early_recovery);
             } else if let Some(id) = recovered.or(early.map(|(id, _)| id)) {
-                (next, self.early_recovery) = (Some(id), None);
+                next = Some(id);
+                self.early_recovery = None;
             } else {
                 let failed = servers.iter().filter(|it| it.status == MemberStatus::Failed);
                 let failed: Vec<_> = failed

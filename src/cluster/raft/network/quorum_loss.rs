@@ -37,7 +37,8 @@ impl HeartbeatPauses {
     pub(super) fn should_send(&mut self, commit_index: u64, timing: RaftTiming) -> bool {
         // A commit shows that the quorum is back, even if its replies were too late to renew the lease.
         if self.commit_index < commit_index {
-            (self.commit_index, self.last_progress) = (commit_index, Instant::now());
+            self.commit_index = commit_index;
+            self.last_progress = Instant::now();
         }
         let Some(metrics) = self.metrics.get() else { return true };
         let metrics = metrics.borrow_watched();

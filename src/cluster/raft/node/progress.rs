@@ -271,7 +271,9 @@ mod tests {
 
         fn commit(&mut self, index: u64) {
             let ClusterStatus { last_log, commit_index, applied_index, .. } = &mut self.cluster;
-            (*last_log, *commit_index, *applied_index) = (index, index, index);
+            *last_log = index;
+            *commit_index = index;
+            *applied_index = index;
         }
     }
 
@@ -352,7 +354,8 @@ mod tests {
     #[test]
     fn alarm_for_a_full_disk_ends_with_its_cause() {
         let full_until_20 = |it: &mut State, second: u64| {
-            (it.cluster.is_disk_full, it.writes.failed) = (second < 20, second.min(19));
+            it.cluster.is_disk_full = second < 20;
+            it.writes.failed = second.min(19);
         };
         let cause = "the leader rejects all writes, because its disk is full";
         check(full_until_20, &[(5, cause), (20, "")]);

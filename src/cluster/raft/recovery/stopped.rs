@@ -113,7 +113,8 @@ impl StoppedServer {
                 names.extend(services.filter(|it| !it.failback.0).map(|it| it.name.clone()));
             }
         })?;
-        (stopped.entries, stopped.failover_services) = (entries, names);
+        stopped.entries = entries;
+        stopped.failover_services = names;
         Ok(stopped)
     }
 

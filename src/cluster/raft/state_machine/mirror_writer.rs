@@ -332,7 +332,8 @@ impl MirrorWriter {
 impl PendingChanges {
     /// Takes the dirty rows and resets the flush counters.
     fn take_dirty_rows(&mut self) -> DirtyRows {
-        (self.entries, self.bytes) = (0, 0);
+        self.entries = 0;
+        self.bytes = 0;
         std::mem::take(&mut self.dirty)
     }
 }

@@ -130,7 +130,8 @@ impl CacheFile {
         let opened = file.read_snapshot().and_then(|snapshot| Ok((snapshot, file.read_log()?)));
         let (snapshot, updates) = opened.unwrap_or_else(|error| {
             tracing::warn!(error = %error, "cannot read the catalog cache file; starting with an empty cache");
-            (file.snapshot, file.log) = (None, None);
+            file.snapshot = None;
+file.log = None;
             (CacheSnapshot::default(), Vec::new())
         });
         (file, snapshot, updates)
@@ -150,7 +151,8 @@ impl CacheFile {
             CacheWrite::Append(updates) => self.append_log_entry(updates),
         };
         if written.is_err() {
-            (self.snapshot, self.log) = (None, None);
+            self.snapshot = None;
+            self.log = None;
         }
         written
     }
@@ -208,7 +210,8 @@ impl CacheFile {
         let checksum = crc32fast::hash(bytes.split_at(header).1);
         bytes.splice(SNAPSHOT_MAGIC.len()..header, checksum.to_le_bytes());
         durable::write_atomically(&self.path, &bytes)?;
-        (self.snapshot, self.log) = (Some((checksum, len_u64(&bytes))), None);
+        self.snapshot = Some((checksum, len_u64(&bytes)));
+        self.log = None;
         Ok(())
     }
 

@@ -265,7 +265,8 @@ impl Prefetcher {
         retry: Duration,
     ) -> PrefetchChange {
         self.enter_state(state);
-        (self.due, self.pass_bytes) = (Instant::now() + retry, 0);
+        self.due = Instant::now() + retry;
+        self.pass_bytes = 0;
         if self.store.clear() { PrefetchChange::Reset } else { PrefetchChange::None }
     }
 }

@@ -47,7 +47,10 @@ impl PrefetchStore {
     }
 
     pub(in crate::remote) fn reset_fetch_progress(&mut self) {
-        (self.known, self.pass, self.cutoff, self.pass_cutoff) = (Revision(0), None, None, None);
+        self.known = Revision(0);
+        self.pass = None;
+        self.cutoff = None;
+        self.pass_cutoff = None;
     }
 
     /// Removes all services. Returns whether there was anything to remove.

@@ -130,7 +130,8 @@ impl CallQueue {
     pub(super) fn fail_sent_calls(&self, reason: &str) {
         let mut state = self.lock();
         state.cancelled.clear();
-        (state.is_connected, state.last_error) = (false, Some(reason.to_owned()));
+        state.is_connected = false;
+        state.last_error = Some(reason.to_owned());
         let sent = std::mem::take(&mut state.sent);
         drop(state);
         for reply_tx in sent.into_values() {
@@ -159,7 +160,8 @@ impl CallQueue {
     /// Records the result of a connection attempt. `None` means success.
     pub(super) fn record_connect_result(&self, error: Option<String>) {
         let mut state = self.lock();
-        (state.is_connected, state.last_error) = (error.is_none(), error);
+        state.is_connected = error.is_none();
+        state.last_error = error;
     }
 
     /// Returns whether there are no unsent calls.

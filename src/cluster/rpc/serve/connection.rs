@@ -129,7 +129,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> RpcServerConnection<'a, S> {
 
     fn reset_idle_and_stall_timers(&mut self, progress: IoProgress) {
         if progress.has_written {
-            (self.silent_ticks, self.write_stall_ticks) = (0, 0);
+            self.silent_ticks = 0;
+            self.write_stall_ticks = 0;
             self.owes_reply = false;
         }
         if progress.has_read {

@@ -123,7 +123,8 @@ impl NameTrace {
                 return;
             }
             if draft.records.iter().any(|record| sent.contains(record)) {
-                (draft.report.verdict, draft.report.included) = (InstanceVerdict::Included, true);
+                draft.report.verdict = InstanceVerdict::Included;
+                draft.report.included = true;
             } else if hosts.iter().any(|it| {
                 it.addresses.is_empty()
                     && draft.records.contains(&super::rdata_comparison_key(&it.cname))

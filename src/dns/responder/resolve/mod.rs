@@ -261,7 +261,8 @@ fn resolve_in_zone<'k>(
     });
     if let Some((at, name)) = exit {
         found.cname_chain.truncate(at + 1);
-        (found.name, found.outcome) = (name, ZoneOutcome::OutOfZone);
+        found.name = name;
+        found.outcome = ZoneOutcome::OutOfZone;
     }
     found
 }

@@ -71,7 +71,8 @@ impl AuditIndex {
 }
 
 fn extend_gap(gap: &mut AuditGap, other: &AuditGap) {
-    (gap.from, gap.until) = (gap.from.min(other.from), gap.until.max(other.until));
+    gap.from = gap.from.min(other.from);
+    gap.until = gap.until.max(other.until);
     gap.count = gap.count.zip(other.count).map(|(one, other)| one.saturating_add(other));
 }
 

@@ -179,7 +179,8 @@ impl DnsResponder {
     pub(in crate::dns) fn snapshot_for_caller(&self, caller: &DnsCaller) -> ResponderSnapshot {
         let mut snapshot = self.snapshot();
         if let Some(acl) = caller.forwarding_agent_authorizer() {
-            (snapshot.acl, snapshot.is_token_resolved) = (acl.clone(), true);
+            snapshot.acl = acl.clone();
+            snapshot.is_token_resolved = true;
         }
         if let Some(format) =
             caller.forwarding_agent_format().filter(|it| **it != snapshot.config.answer_format)

@@ -118,7 +118,8 @@ impl HeaderBlock {
             frames.put_slice(&[kind, if rest.is_empty() { flags | END_HEADERS } else { flags }]);
             frames.put_slice(&self.stream);
             frames.put_slice(payload);
-            (kind, flags) = (CONTINUATION, 0);
+            kind = CONTINUATION;
+            flags = 0;
         }
         frames.freeze()
     }

@@ -113,7 +113,8 @@ pub(super) async fn run_instance(
             let result = if is_acknowledged { "acknowledged" } else { "failed" };
             shared.record(started, &format!("{} on {host}: {wanted:?}, {result}", service.name));
             if is_acknowledged {
-                (instance.registration, instance.requested) = (wanted, None);
+                instance.registration = wanted;
+                instance.requested = None;
                 shared.instances.lock().insert((host, service.name), instance.clone());
             }
         }

@@ -113,8 +113,8 @@ impl EventDeriver {
             } else if !listed.is_empty() {
                 let mut event = self.observe(name);
                 if version.is_successor {
-                    (event.action, event.by) =
-                        ("a snapshot was restored".to_owned(), version.by.clone());
+                    event.action = "a snapshot was restored".into();
+                    event.by.clone_from(&version.by);
                 }
                 events.push(event);
             }
@@ -194,8 +194,8 @@ impl Tally {
             events.push(ServiceEvent { kind, counts, action, ..ServiceEvent::default() });
         }
         for (number, event) in events.iter_mut().enumerate() {
-            (event.at, event.service) =
-                (EventPosition { number, ..version.at }, Some(name.clone()));
+            event.at = EventPosition { number, ..version.at };
+            event.service = Some(name.clone());
         }
         events
     }

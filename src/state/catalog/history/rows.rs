@@ -120,8 +120,10 @@ impl CatalogVersion {
             }
         };
         let mut entry = RecentChange::for_node(&node.node.name, state);
-        (entry.revision, entry.time) = (self.at.revision, self.at.time);
-        (entry.output, entry.by) = (redacted_first_line(output), self.by.clone());
+        entry.revision = self.at.revision;
+        entry.time = self.at.time;
+        entry.output = redacted_first_line(output);
+        entry.by.clone_from(&self.by);
         let instance = match change {
             RowChange::Service(old, new) => new.or(old).map(|it| (&it.id, &it.name)),
             RowChange::Check(_, Some(check)) | RowChange::Exclusion(check, _) => {
@@ -130,13 +132,15 @@ impl CatalogVersion {
             _ => None,
         };
         if let Some((id, name)) = instance {
-            (entry.kind, entry.id) = (ChangeSubject::Service, id.to_string());
+            entry.kind = ChangeSubject::Service;
+            entry.id = id.to_string();
             entry.service = Some(name.clone());
         }
         if let RowChange::Check(_, Some(check)) = change {
             let id = instance.map(|it| it.0);
             let find = |id: String| node.checks.get(id.as_str());
-            (entry.kind, entry.id) = (ChangeSubject::Check, check.id.to_string());
+            entry.kind = ChangeSubject::Check;
+            entry.id = check.id.to_string();
             entry.is_in_maintenance = maintenance_check_ids(id).any(|id| find(id).is_some());
             let container =
                 id.and_then(|id| find(format!("{CONTAINER_CHECK_PREFIX}{}", id.folded())));

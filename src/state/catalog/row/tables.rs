@@ -232,7 +232,8 @@ tables! {
             let entry = Arc::make_mut(catalog.services.get_mut(&name)?);
             // The service's name has the letter case of its most recently registered instance.
             // Instances are loaded in key order instead, so restore the name from this row.
-            (entry.name, entry.revision) = (name, revision);
+            entry.name = name;
+entry.revision = revision;
         },
     }
     Key(key: KvKey) {

@@ -77,10 +77,13 @@ impl DnsConfig {
     pub fn with_answer_format(mut self, format: AnswerFormat) -> Self {
         // If possible, keep serving an own domain, because CNAMEs in dynamic zones may point to it.
         let own = Some(self.domain).filter(|it| *it != format.domain).or(self.alt_domain);
-        (self.domain, self.alt_domain) = (format.domain, format.alt_domain.or(own));
+        self.domain = format.domain;
+        self.alt_domain = format.alt_domain.or(own);
         let settings = &mut self.settings;
-        (settings.node_ttl, settings.service_ttl) = (format.node_ttl, format.service_ttl);
-        (settings.answers, settings.a_record_limit) = (format.answers, format.a_record_limit);
+        settings.node_ttl = format.node_ttl;
+        settings.service_ttl = format.service_ttl;
+        settings.answers = format.answers;
+        settings.a_record_limit = format.a_record_limit;
         settings.soa.min_ttl = format.negative_ttl;
         self
     }

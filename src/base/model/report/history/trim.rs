@@ -40,7 +40,8 @@ pub(super) fn select_events(events: &[(&ServiceEvent, usize)], budget: usize) ->
             if limit < used + size {
                 break;
             }
-            (*is_selected, used) = (true, used + size);
+            *is_selected = true;
+            used += size;
         }
     }
     selected

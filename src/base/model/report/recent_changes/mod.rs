@@ -118,7 +118,8 @@ impl RecentChanges {
             if !entry.is_definition_change() && state != HealthStatus::Passing.as_str() {
                 let record = subjects.entry((node, service)).or_default();
                 record.failures += usize::from(!record.is_failing);
-                (record.is_failing, record.is_deregistered) = (true, false);
+                record.is_failing = true;
+                record.is_deregistered = false;
             } else if let Some(record) = subjects.get_mut(&(node, service)) {
                 record.is_deregistered = state == "deregistered";
                 record.is_failing &= entry.is_definition_change() && !record.is_deregistered;

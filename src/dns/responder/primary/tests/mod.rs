@@ -98,9 +98,11 @@ impl TestPrimary {
         // Use a new message id, or identical updates would be treated as retransmissions.
         self.last_id += 1;
         let mut message = Message::query();
-        (message.metadata.id, message.metadata.op_code) = (self.last_id, OpCode::Update);
+        message.metadata.id = self.last_id;
+        message.metadata.op_code = OpCode::Update;
         message.add_query(Query::query(parse_zone_name("z").unwrap(), RecordType::SOA));
-        (message.answers, message.authorities) = (prerequisites, changes);
+        message.answers = prerequisites;
+        message.authorities = changes;
         let update = self
             .handle_message(&self.sign(message.to_vec().unwrap()))
             .expect("the update is admitted");

@@ -282,7 +282,8 @@ where
             ConnectionEvent::Received(0) => CloseReason::Closed,
             ConnectionEvent::Received(_) => {
                 if !self.is_mid_message {
-                    (self.is_mid_message, self.last_activity) = (true, Instant::now());
+                    self.is_mid_message = true;
+                    self.last_activity = Instant::now();
                 }
                 return Ok(());
             }

@@ -63,7 +63,8 @@ impl RotatingLogFile {
     fn write_line(&mut self, now: Now, line: &[u8]) -> io::Result<()> {
         if self.should_rotate(now) {
             let rotated = self.rotate(now);
-            (self.opened_at, self.size_bytes) = (now, 0);
+            self.opened_at = now;
+            self.size_bytes = 0;
             if let Err(error) = rotated {
                 // Rotation failed, so keep writing to the current file. Report the failure there
                 // too, because this code is the logger and cannot log it.

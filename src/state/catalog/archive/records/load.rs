@@ -201,7 +201,8 @@ impl RecordLoader {
             if node.modify_revision == Revision(0) {
                 // Consul 1.7 saves no `CreateIndex` or `ModifyIndex` for nodes, so use the
                 // snapshot's last index.
-                (node.create_revision, node.modify_revision) = (last_index, last_index);
+                node.create_revision = last_index;
+                node.modify_revision = last_index;
             }
             // The records of a node's services and checks repeat its fields, so compare them once.
             let others = ["Datacenter", "Service", "Check", "LictorIndex", "LictorNode"];
