@@ -131,7 +131,7 @@ impl CacheFile {
         let (snapshot, updates) = opened.unwrap_or_else(|error| {
             tracing::warn!(error = %error, "cannot read the catalog cache file; starting with an empty cache");
             file.snapshot = None;
-file.log = None;
+            file.log = None;
             (CacheSnapshot::default(), Vec::new())
         });
         (file, snapshot, updates)

@@ -233,7 +233,7 @@ tables! {
             // The service's name has the letter case of its most recently registered instance.
             // Instances are loaded in key order instead, so restore the name from this row.
             entry.name = name;
-entry.revision = revision;
+            entry.revision = revision;
         },
     }
     Key(key: KvKey) {
