@@ -378,8 +378,8 @@ pub(super) fn restore_cache(
         cluster,
         level,
     } = snapshot;
-    let current = Some(CommandLevel::CURRENT);
-    let is_from_older_version = level < current || log.iter().any(|entry| entry.level < current);
+    let needed = Some(CommandLevel::CACHED_FIELDS);
+    let is_from_older_version = level < needed || log.iter().any(|entry| entry.level < needed);
     let mut excerpts = ExcerptStore::default();
     for (key, excerpt) in stored {
         excerpts.apply_update(&key, Revision(0), excerpt, now);

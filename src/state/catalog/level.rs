@@ -17,6 +17,9 @@ pub struct CommandLevel(pub u32);
 impl CommandLevel {
     /// The level of the previous release. Every peer has it, and no new entry has a lower one.
     pub const FLOOR: Self = Self(11);
+    /// The last level that has added a field to nodes, services or checks. A client agent downloads
+    /// its cache again if an earlier level has written it.
+    pub const CACHED_FIELDS: Self = Self(11);
     /// Adds the records of removed tokens and of initial management secrets.
     pub const REVOCATIONS: Self = Self(12);
     /// Adds the choice between ending a maintenance and a hold, and the source of a restore.

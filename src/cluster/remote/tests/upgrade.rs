@@ -48,9 +48,10 @@ async fn run_agent(cluster: &Arc<FakeCluster>, path: PathBuf) -> [Priority; 2] {
 #[tokio::test(start_paused = true)]
 async fn data_from_an_older_version_is_fetched_again() {
     let current = Some(CommandLevel::CURRENT);
+    let needed = Some(CommandLevel::CACHED_FIELDS);
     // The levels of the snapshot and of a log entry, and the expected priority.
     for (snapshot_level, log_level, expected) in
-        [(None, current, 2), (current, None, 2), (current, current, 1)]
+        [(None, current, 2), (current, None, 2), (needed, needed, 1)]
     {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("held");
@@ -69,6 +70,6 @@ async fn data_from_an_older_version_is_fetched_again() {
         cluster.set_servers_up(true);
         assert_eq!(run_agent(&cluster, path.clone()).await, [Priority(expected); 2]);
         let (_, snapshot, log) = CacheFile::open(path);
-        assert!(snapshot.level == current && log.iter().all(|entry| entry.level == current));
+        assert!(snapshot.level >= needed && log.iter().all(|entry| entry.level >= needed));
     }
 }
