@@ -305,7 +305,9 @@ impl ClusterService {
         }
         let pool = lan_pool.clone();
         let main_loop = requests.clone();
-        group.spawn("release of the cluster", || refuse_old_cluster(pool, main_loop));
+        let own_peers =
+            backend.raft().map(|_| catalog.proposer.cluster_status().peers).unwrap_or_default();
+        group.spawn("release of the cluster", || refuse_old_cluster(pool, own_peers, main_loop));
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
         joiner.join_at_startup(config.enrolment.is_enrolled).await.map_err(ServerError::Join)?;
         group.spawn("joining", || joiner.run());

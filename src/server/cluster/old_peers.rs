@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::version::{BUILD_REVISION, Release};
+use lictor_config::SeedAddress;
+use lictor_state::cluster::RaftPeer;
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::api_backend::MainLoopRequest;
 use crate::cluster::pool::PoolHandle;
@@ -31,20 +33,31 @@ impl OldCallers {
     }
 }
 
-/// Stops a starting agent if the servers of its datacenter are not ready for this release.
+/// Stops a starting agent if the servers of its datacenter are not ready for this release. `own_peers`
+/// is the Raft configuration with which a server has started.
 pub(super) async fn refuse_old_cluster(
     mut pool: PoolHandle,
+    own_peers: Vec<RaftPeer>,
     requests: mpsc::Sender<MainLoopRequest>,
 ) {
-    let first_servers = async {
+    let confirm = async {
         while !pool.members().iter().skip(1).any(is_live_server) {
             pool.changed().await;
         }
-        pool.members()
+        loop {
+            let address = find_old_server(&pool.members(), &own_peers)?.gossip_address();
+            // Other agents may still list a server that has stopped, with its old tags.
+            let seed = SeedAddress { host: address.ip().to_string(), port: Some(address.port()) };
+            let has_responded = pool.join(&[seed]).await.is_ok();
+            sleep(GOSSIP_DELAY).await;
+            let members = pool.members();
+            let server = find_old_server(&members, &own_peers)?;
+            if has_responded && server.gossip_address() == address {
+                return describe_old_server(server);
+            }
+        }
     };
-    if let Ok(members) = timeout(STARTUP_PERIOD, first_servers).await
-        && let Some(reason) = describe_old_cluster(&members)
-    {
+    if let Ok(Some(reason)) = timeout(STARTUP_PERIOD, confirm).await {
         // This fails only if the agent is stopping anyway.
         drop(requests.send(MainLoopRequest::Fail(reason)).await);
     }
@@ -65,15 +78,22 @@ fn describe_old_caller(members: &[Member], caller: SocketAddr) -> Option<String>
     ))
 }
 
-/// `members` begins with this agent. Once another server has its release, an old server is a stray
-/// that must not keep the other agents from restarting.
-fn describe_old_cluster(members: &[Member]) -> Option<String> {
+/// `members` begins with this agent. An old server is a stray that must stop no agent if another server
+/// has this release, or if it is not among this server's peers.
+fn find_old_server<'a>(members: &'a [Member], own_peers: &[RaftPeer]) -> Option<&'a Member> {
     let (own, others) = members.split_first()?;
     let mut servers = others.iter().filter(|member| is_live_server(member));
     if servers.clone().any(|server| server.tags.release() >= own.tags.release()) {
         return None;
     }
-    let (name, release) = servers.find_map(|it| Some((&it.name, it.unsupported_release()?)))?;
+    let is_peer =
+        |server: &Member| own_peers.is_empty() || own_peers.iter().any(|it| it.node == server.name);
+    servers.find(|server| server.unsupported_release().is_some() && is_peer(server))
+}
+
+fn describe_old_server(server: &Member) -> Option<String> {
+    let name = &server.name;
+    let release = server.unsupported_release()?;
     let oldest = Release::OLDEST_SUPPORTED;
     Some(format!(
         "server `{name}` runs lictor {release}, but {BUILD_REVISION} works only beside {oldest} or \
@@ -88,6 +108,9 @@ fn is_live_server(member: &Member) -> bool {
 
 /// An agent that has served for longer keeps running, and `lictor status` names the old server.
 const STARTUP_PERIOD: Duration = Duration::from_secs(60);
+
+/// The time for the tags from a join to reach the member list.
+const GOSSIP_DELAY: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
@@ -132,11 +155,25 @@ mod tests {
             ("c0.20 s1.0 s0.18", false),
         ] {
             assert_eq!(
-                describe_old_cluster(&parse_members(members)).is_some(),
+                find_old_server(&parse_members(members), &[]).is_some(),
                 must_stop,
                 "{members}"
             );
         }
+    }
+
+    #[test]
+    fn old_server_stops_only_the_servers_whose_peer_it_is() {
+        let members = parse_members("s0.20 s0.18");
+        let peers = members.iter().map(|it| RaftPeer {
+            id: 1,
+            node: it.name.clone(),
+            address: it.gossip_address(),
+            is_voter: true,
+        });
+        let peers: Vec<_> = peers.collect();
+        assert!(find_old_server(&members, &peers).is_some());
+        assert!(find_old_server(&members, &peers[..1]).is_none());
     }
 
     #[test]

@@ -71,7 +71,7 @@ impl AutopilotPlanner {
         self.refused_at.retain(|id, _| servers.iter().any(|server| server.peer.id == *id));
         let is_eligible = |server: &&TaggedServer| {
             let refused_at = self.refused_at.get(&server.peer.id);
-            refused_at.is_none_or(|at| REFUSAL_RETRY_DELAY <= now.since(*at))
+            server.is_supported && refused_at.is_none_or(|at| REFUSAL_RETRY_DELAY <= now.since(*at))
         };
         plan_departed_server_removal(cluster, local, &servers)
             .or_else(|| plan_server_addition(cluster, servers.iter().filter(is_eligible)))
@@ -133,6 +133,8 @@ struct TaggedServer {
     peer: RaftPeer,
     status: MemberStatus,
     cluster: ClusterTag,
+    /// Whether its release can work beside this one.
+    is_supported: bool,
 }
 
 /// Returns the Raft peers of all live servers among `members`.
@@ -154,7 +156,12 @@ fn parse_server_tags(member: &Member) -> Option<TaggedServer> {
         address: SocketAddr::new(member.address, member.tags.rpc_port()?),
         is_voter: !member.tags.is_non_voter(),
     };
-    Some(TaggedServer { peer, status: member.status, cluster: member.tags.cluster() })
+    Some(TaggedServer {
+        peer,
+        status: member.status,
+        cluster: member.tags.cluster(),
+        is_supported: member.unsupported_release().is_none(),
+    })
 }
 
 /// Keeps one server for each Raft ID, because gossip also lists a renamed server under its former

@@ -78,6 +78,17 @@ const ALIVE: MemberStatus = MemberStatus::Alive;
 const FAILED: MemberStatus = MemberStatus::Failed;
 
 #[test]
+fn server_of_an_unsupported_release_is_not_added() {
+    let old = server_member(2, ALIVE, &["build=1.8.7:lictor-0.18.0"]);
+    check_peer_changes(
+        &cluster_status(&[1], &[]),
+        &[server_member(1, ALIVE, &[]), old],
+        &[0],
+        &[None],
+    );
+}
+
+#[test]
 fn new_server_is_promoted_after_stabilization() {
     let members = [server_member(1, ALIVE, &[]), server_member(2, ALIVE, &[])];
     let added = parse_server_tags(&members[1]).unwrap().peer;
