@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use lictor_base::model::cluster::enrolment::{
     AgentCredentials, Founding, Membership, ServerAddress,
 };
@@ -166,7 +168,7 @@ fn create_cluster(
     Ok(CertificateGrant { certificate, membership: Some(membership), is_from_leader: true })
 }
 
-/// Asks the token's servers in turn until one decides, then the hosts of `retry_join`. Machines
+/// Asks the token's servers until one decides, then the hosts of `retry_join`. Machines
 /// often start before their servers. Every server must prove the token's CA to receive the secret.
 async fn join_cluster(
     config: &Config,
@@ -177,15 +179,11 @@ async fn join_cluster(
     let mut reported = Vec::new();
     let mut discovery = SeedDiscovery::new(&config.join);
     let trust = ServerTrust::CaHash(invitation.ca_hash);
+    let ask = |server| request_certificate(server, dialer, trust, request);
     loop {
         let mut reasons = Vec::new();
-        for server in &invitation.servers {
-            match request_certificate(*server, dialer, trust, request).await {
-                Err(CertificateError::Unavailable(reason)) => reasons.push(reason),
-                // Another cluster may have taken over just one of the addresses.
-                Err(CertificateError::OtherCluster) => {}
-                decided => return decided,
-            }
+        if let Some(decided) = ask_servers(&invitation.servers, ask, &mut reasons).await {
+            return decided;
         }
         if reasons.is_empty() {
             return Err(CertificateError::OtherCluster);
@@ -193,12 +191,10 @@ async fn join_cluster(
         let mut seeds = config.join.retry_join.clone();
         seeds.extend(discovery.discover(DISCOVERY_INTERVAL).await);
         reasons.extend(discovery.errors());
-        for server in resolve_fallback_servers(&dialer.network, &seeds, &invitation.servers).await {
-            match request_certificate(server, dialer, trust, request).await {
-                Err(CertificateError::Unavailable(reason)) => reasons.push(reason),
-                Err(CertificateError::OtherCluster) => {}
-                decided => return decided,
-            }
+        let fallbacks =
+            resolve_fallback_servers(&dialer.network, &seeds, &invitation.servers).await;
+        if let Some(decided) = ask_servers(&fallbacks, ask, &mut reasons).await {
+            return decided;
         }
         if reasons != reported {
             // The log starts only after the enrolment has completed the configuration.
@@ -208,6 +204,32 @@ async fn join_cluster(
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
+}
+
+/// Returns the first decision of a server, or else adds the `reasons` why there is none.
+///
+/// The next server is asked as soon as one has failed or is slow, so that the timeouts of dead addresses
+/// do not add up. A repeated request changes nothing.
+async fn ask_servers<F: Future<Output = Result<CertificateGrant, CertificateError>>>(
+    servers: &[SocketAddr],
+    ask: impl Fn(SocketAddr) -> F,
+    reasons: &mut Vec<String>,
+) -> Option<Result<CertificateGrant, CertificateError>> {
+    let mut waiting = servers.iter().copied();
+    let mut running = FuturesUnordered::new();
+    loop {
+        running.extend(waiting.next().map(&ask));
+        match tokio::time::timeout(NEXT_SERVER_DELAY, running.next()).await {
+            Ok(None) => break,
+            Ok(Some(Err(CertificateError::Unavailable(reason)))) => reasons.push(reason),
+            // Another cluster may have taken over just one of the addresses.
+            Ok(Some(Err(CertificateError::OtherCluster))) | Err(_) => {}
+            Ok(decided) => return decided,
+        }
+    }
+    // The caller prints the reasons only if they have changed.
+    reasons.sort();
+    None
 }
 
 /// Returns the RPC addresses of `seeds` that are not among the token's `servers`. A seed's port is
@@ -227,6 +249,8 @@ async fn resolve_fallback_servers(
     addresses.dedup();
     addresses
 }
+
+const NEXT_SERVER_DELAY: Duration = Duration::from_secs(2);
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
