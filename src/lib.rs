@@ -47,6 +47,7 @@
 //! | | `publish` | publishes each new state as an immutable `View` and wakes blocking queries |
 //! | | `cluster` | the traits through which other crates write, read consistently and find the leader |
 //! | | `audit` | describes each requested change, and queues its record for the audit log |
+//! | | `diagnosis` | finds the cluster's problems in what one server knows, without I/O |
 //! | [dns](lictor_dns) | `zone` | parses zone files and looks up names in them |
 //! | | `signer` | signs the zones of files, with hickory-server |
 //! | | `responder` | turns a DNS query into its response, without sockets or a clock |

@@ -12,18 +12,17 @@ use lictor_base::model::external::ProbeNetworks;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::DNS_GLUE_HOSTS_MAX;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
-use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::agent_problem::AgentReport;
 use lictor_base::model::report::caveat::{Caveat, CaveatKind};
-use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, Problem, STARTING_OUTPUT};
+use lictor_base::model::report::condition::Condition;
+use lictor_base::model::report::severity::{BAD_ADDRESS_OUTPUT, STARTING_OUTPUT};
 use lictor_base::model::time::Now;
-use lictor_state::acl::Authorizer;
 use lictor_state::catalog::selection::Verdict;
 use lictor_state::catalog::severity::{OutageHistory, ServicePhase};
 use lictor_state::catalog::{Instance, View};
+use lictor_state::diagnosis::notices::find_unsynced_instances;
 use tokio::time::timeout;
 
-use crate::notices::find_unsynced_instances;
-use crate::summary::AgentReport;
 use crate::{AgentBackend, Api};
 
 pub(crate) struct CaveatFinder<'a> {
@@ -49,7 +48,8 @@ impl<'a> CaveatFinder<'a> {
         backend: &'a dyn AgentBackend,
     ) -> Self {
         let problems = reports.iter().flat_map(|it| &it.report.problems);
-        let is_stopped = problems.clone().any(|it| it.stops_external_checks);
+        let is_stopped =
+            problems.clone().any(|it| it.condition == Condition::ExternalChecksStopped);
         Self {
             view,
             settings,
@@ -170,34 +170,6 @@ pub(crate) async fn find_unresolvable_hosts(api: &Api, service: &ServiceName) ->
         }
     }
     join_all(lookups).await.into_iter().flatten().collect()
-}
-
-/// Returns one problem for each reason for which checks that `acl` may read are not run.
-pub(crate) fn describe_checks_not_run(
-    view: &View,
-    networks: &ProbeNetworks,
-    acl: &Authorizer,
-) -> Vec<Problem> {
-    let mut by_reason = BTreeMap::new();
-    let nodes = view.nodes().filter(|it| it.serf_health().is_none());
-    for check in nodes.flat_map(|entry| entry.checks.values()) {
-        if let Some(reason) = view.why_not_checked(check, networks)
-            && acl.can_read_node(&check.node)
-            && check.service.as_ref().is_none_or(|it| acl.can_read_service(&it.name))
-        {
-            by_reason.entry(reason).or_insert((check, 0_usize)).1 += 1;
-        }
-    }
-    let problems = by_reason.into_iter().map(|(reason, (first, count))| {
-        let more = if count == 1 { String::new() } else { format!(" and {} more", count - 1) };
-        let cause = format!("not checked: nothing runs the check `{}`{more}", first.id);
-        let subject = first.service.as_ref().map_or("checks", |it| it.name.as_str());
-        Problem::from_agent(
-            first.node.as_str(),
-            &AgentProblem::warning(subject, &cause, &reason.to_string()),
-        )
-    });
-    problems.collect()
 }
 
 const MOVING_OUTPUT: &str = "its check has not passed at the new address yet";

@@ -56,8 +56,6 @@ mod summary;
 
 mod caveats;
 
-mod notices;
-
 mod page;
 
 mod error;
@@ -88,6 +86,7 @@ use lictor_base::model::config::dns::{AnswerFormat, DnsSettings};
 use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::agent_problem::AgentReport;
 use lictor_base::model::report::audit::{AuditQuery, AuditReport, Credential, Requester};
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecords};
 use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest};
@@ -122,7 +121,7 @@ use lictor_agent::Agent;
 pub use self::router::Router;
 pub use self::routes::router;
 pub use self::serve::HttpRules;
-pub use self::summary::{AgentReport, ClusterSummary, can_read_service_of};
+pub use self::summary::summarize_cluster;
 
 /// The result of an [`AgentBackend`] operation. The error is a human-readable message.
 pub type BackendFuture<'a, T = ()> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use lictor_agent::Agent;
 use lictor_api::relay::{DatacenterDirectory, Relay};
 use lictor_api::{
-    AgentBackend, AgentReport, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
+    AgentBackend, ApiServices, BackendFuture, ExplainFuture, FanOutFuture, HttpRules,
     KeyringFuture, LogSubscription, MetricsSnapshot, MetricsWindow, OutlineSource, ReloadReport,
     UndoFile,
 };
@@ -20,6 +20,7 @@ use lictor_base::model::cluster::member::Member;
 use lictor_base::model::config::dns::{AnswerFormat, DnsSettings};
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
 use lictor_base::model::principal::Principal;
+use lictor_base::model::report::agent_problem::AgentReport;
 use lictor_base::model::report::audit::{AuditQuery, AuditReport};
 use lictor_base::model::report::consumers::ConsumerRecords;
 use lictor_base::model::report::explanation::ExplainRequest;

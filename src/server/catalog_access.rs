@@ -10,6 +10,7 @@ use lictor_api::relay::Relay;
 use lictor_base::model::cluster::member::{ClusterTag, Member};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::condition::Condition;
 use lictor_base::problems::ProblemList;
 use lictor_base::supervise::TaskGroup;
 use lictor_base::supervise::process::new_rng;
@@ -365,7 +366,7 @@ impl RemoteCatalog {
             );
             let next_step =
                 "to give up that cluster's data, run `lictor operator start-over` on a new server";
-            AgentProblem::warning("cluster", &cause, next_step)
+            AgentProblem::warning("cluster", &cause, next_step).caused_by(Condition::OtherCluster)
         });
         self.foreign_servers.store(problem.map(Arc::new));
     }

@@ -18,6 +18,7 @@ use lictor_base::model::external::ExternalCheckSettings;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NodeName};
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::condition::Condition;
 use lictor_base::network::Network;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_cluster::remote::{decode_message, encode_message};
@@ -234,7 +235,10 @@ impl ExternalAccess {
             &format!("the server {} cannot check all external services", peer.node),
             "upgrade that server, and give it the same `external_checks.allowed_networks`",
         );
-        Some(AgentProblem { stops_external_checks: is_leader && lacks(&[]).await, ..problem })
+        if is_leader && lacks(&[]).await {
+            return Some(problem.caused_by(Condition::ExternalChecksStopped));
+        }
+        Some(problem)
     }
 
     async fn is_refused(&self, peer: &RaftPeer, request: OpinionRequest) -> bool {

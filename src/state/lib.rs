@@ -12,3 +12,5 @@ pub mod publish;
 pub mod cluster;
 
 pub mod audit;
+
+pub mod diagnosis;

@@ -13,6 +13,7 @@ use lictor_base::model::health::HealthStatus::{Critical, Passing};
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::report::agent_problem::{AgentProblem, ServiceNotice};
+use lictor_base::model::report::condition::Condition;
 use lictor_base::model::service::Service;
 use lictor_base::problems::ProblemSource;
 use lictor_base::util::list::abbreviate_list;
@@ -115,7 +116,8 @@ impl LagMonitor {
                 abbreviate_list(&names, NAMES_LISTED_MAX)
             );
             let next_step = "see the logs of this agent and of the servers";
-            let problem = AgentProblem::warning(AgentProblem::UNSYNCED_CHANGES, &cause, next_step);
+            let problem = AgentProblem::warning("unsynced changes", &cause, next_step)
+                .caused_by(Condition::UnsyncedChanges);
             if names.len() == 1 { problem.about_service(first) } else { problem }
         });
         problems.set(ProblemSource::UnsyncedChanges, problem);

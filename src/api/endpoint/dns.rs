@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use axum::response::Response;
 use lictor_base::model::name::{NodeName, ServiceId};
-use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::agent_problem::AgentReport;
+use lictor_base::model::report::condition::Condition;
 use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest, InstanceVerdict};
 use lictor_base::model::transport::DnsTransport;
 
+use crate::Api;
 use crate::caveats::CaveatFinder;
 use crate::endpoint::{drain, fail_open};
 use crate::error::ApiError;
@@ -19,7 +21,6 @@ use crate::request::call::ApiCall;
 use crate::request::guard::PermissionExt as _;
 use crate::response::json;
 use crate::router::{Routes, get};
-use crate::{AgentReport, Api};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
@@ -67,7 +68,7 @@ async fn explain_dns_query(api: Api, call: ApiCall) -> Result<Response, ApiError
 /// Points out that the health of the instances is unknown during `mass_failure_grace`.
 fn annotate_mass_failure(reports: &[AgentReport], explanation: &mut DnsExplanation) {
     let mut problems = reports.iter().flat_map(|it| &it.report.problems);
-    if problems.any(|problem| problem.subject == AgentProblem::MASS_FAILURE) {
+    if problems.any(|problem| problem.condition == Condition::MassFailure) {
         for name in explanation.names.iter_mut().filter(|name| !name.instances.is_empty()) {
             name.outcome +=
                 "; no client agent responds, so health may be outdated (`mass_failure_grace`)";
@@ -78,7 +79,7 @@ fn annotate_mass_failure(reports: &[AgentReport], explanation: &mut DnsExplanati
 /// Names the address that the machine of an instance has lost, and the remedy.
 fn annotate_lost_addresses(reports: &[AgentReport], explanation: &mut DnsExplanation) {
     let losses = reports.iter().filter_map(|it| {
-        let loss = it.report.problems.iter().find(|it| it.subject == AgentProblem::LOST_ADDRESS)?;
+        let loss = it.report.problems.iter().find(|it| it.condition == Condition::AddressLost)?;
         Some((it.node.as_str(), loss))
     });
     let losses: HashMap<_, _> = losses.collect();

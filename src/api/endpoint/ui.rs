@@ -13,6 +13,8 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::selection::Verdict;
 use lictor_state::catalog::severity::HealthEvaluator;
 use lictor_state::catalog::state::{NodeEntry, ServiceEntry};
+use lictor_state::diagnosis::notices::{find_unsynced_instances, list_service_notices};
+use lictor_state::diagnosis::{ClusterSummary, find_lost_instances};
 
 use crate::Api;
 use crate::caveats::{CaveatFinder, find_unresolvable_hosts};
@@ -20,7 +22,6 @@ use crate::endpoint::catalog::respond_with_empty_mesh_list;
 use crate::error::ApiError;
 use crate::json::service::InstanceJson;
 use crate::json::ui::{NodeDumpJson, NodeSummaryJson, ServiceSummaryJson, TopologyJson};
-use crate::notices::{find_unsynced_instances, list_service_notices};
 use crate::read::blocking::read_view;
 use crate::read::list::{BlockingQuery, TopicScope, respond_json_without_consistency};
 use crate::read::scan::{Scan, SharedCall};
@@ -35,7 +36,7 @@ use crate::response::{
     acl_filter_headers, json, json_response_without_index, json_with_headers, not_found_response,
 };
 use crate::router::{Routes, get};
-use crate::summary::{ClusterSummary, find_lost_instances};
+use crate::summary::summarize_cluster;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
@@ -57,7 +58,7 @@ async fn get_overview(api: Api, call: SharedCall) -> Result<Response, ApiError> 
         let backend = &*api.services.backend;
         let cluster = api.services.proposer.cluster_status();
         let ClusterSummary { facts, lost, mut overview } =
-            ClusterSummary::collect(backend, &cluster, &api.options.node, view, &call.acl);
+            summarize_cluster(backend, &cluster, &api.options.node, view, &call.acl);
         let settings = backend.dns_settings();
         let evaluator = build_evaluator(&api, &call, &settings);
         if let Some(leader) = cluster.peers.iter().find(|peer| Some(peer.id) == cluster.leader) {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use lictor_agent::LocalView;
 use lictor_base::model::cluster::member::{Member, MemberTags};
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::condition::Condition;
 use lictor_base::platform::interfaces::AddressLifetime;
 use lictor_config::{Config, HttpAddress, NetworkInterfaces};
 
@@ -35,7 +36,7 @@ pub(super) fn describe_failure(
     };
     let cause = format!("{}, and {reason}", describe_loss(state.lost_address(), interfaces));
     let new = if state.is_withdrawn() { AgentProblem::warning } else { AgentProblem::critical };
-    new(AgentProblem::LOST_ADDRESS, &cause, remedy)
+    new(SUBJECT, &cause, remedy).caused_by(Condition::AddressLost)
 }
 
 /// Describes the problem of a member whose own report cannot be fetched, because of that problem.
@@ -43,7 +44,7 @@ pub(crate) fn describe_lost_member(member: &Member) -> AgentProblem {
     let lost = member.tags.as_map().get(MemberTags::ADDRESS_LOST).and_then(|it| it.parse().ok());
     let cause = describe_loss(lost.unwrap_or(member.address), &NetworkInterfaces::default());
     let next_step = "restore that address, or see the agent's log for why it has not moved";
-    AgentProblem::warning(AgentProblem::LOST_ADDRESS, &cause, next_step)
+    AgentProblem::warning(SUBJECT, &cause, next_step).caused_by(Condition::AddressLost)
 }
 
 pub(super) fn describe_move(
@@ -94,3 +95,5 @@ pub(super) fn describe_loss(address: IpAddr, interfaces: &NetworkInterfaces) -> 
         Some(_) => format!("the address {address} was only a substitute"),
     }
 }
+
+const SUBJECT: &str = "advertised address";

@@ -17,6 +17,7 @@ use std::time::Duration;
 use lictor_base::model::cluster::member::{ClusterTag, Member, MemberStatus, MemberTags};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::condition::Condition;
 use lictor_base::model::time::GoDuration;
 use lictor_cluster::leader::{
     BootstrapReadiness, MissingCluster, alive_servers, check_bootstrap_readiness, is_foreign_server,
@@ -103,7 +104,8 @@ impl BootstrapCoordinator {
         }
         if let Some(error) = self.raft.storage_error() {
             let next_step = "free disk space, or repair the disk and restart the agent";
-            return Some(AgentProblem::warning("disk", &error.to_string(), next_step));
+            let problem = AgentProblem::warning("disk", &error.to_string(), next_step);
+            return Some(problem.caused_by(Condition::DiskFailed));
         }
         let (reason, _) = self.state.lock().waiting.clone()?;
         let effect = match self.raft.cluster_id() {
@@ -116,7 +118,9 @@ impl BootstrapCoordinator {
              server, or wait up to {} (`bootstrap_wait`)",
             GoDuration(self.wait)
         );
-        Some(AgentProblem::warning("cluster", &cause, &next_step))
+        Some(
+            AgentProblem::warning("cluster", &cause, &next_step).caused_by(Condition::OtherCluster),
+        )
     }
 
     fn second_cluster_problem(&self) -> Option<AgentProblem> {
@@ -127,7 +131,10 @@ impl BootstrapCoordinator {
             );
             let next_step = "restart it with an empty data directory. To use its data instead, \
                              run `lictor operator start-over` on it";
-            return Some(AgentProblem::critical("cluster", &cause, next_step));
+            return Some(
+                AgentProblem::critical("cluster", &cause, next_step)
+                    .caused_by(Condition::OtherCluster),
+            );
         }
         let foreign = self.foreign_servers();
         if foreign.is_empty() || !self.raft.cluster_status().is_leader {
@@ -136,7 +143,9 @@ impl BootstrapCoordinator {
         let names: Vec<&str> = foreign.iter().map(|server| server.name.as_str()).collect();
         let cause = format!("Servers of another cluster are running: {}", names.join(", "));
         let next_step = "stop the servers of the unwanted cluster; see `lictor help recovery`";
-        Some(AgentProblem::critical("cluster", &cause, next_step))
+        Some(
+            AgentProblem::critical("cluster", &cause, next_step).caused_by(Condition::OtherCluster),
+        )
     }
 
     fn foreign_servers(&self) -> Vec<Member> {

@@ -48,6 +48,7 @@ use lictor_base::accept::ConnectionLimiter;
 use lictor_base::model::cluster::member::ClusterTag;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::condition::Condition;
 use lictor_base::supervise::{TaskGroup, in_current_sim_process};
 use lictor_cluster::raft::RaftNode;
 use lictor_cluster::rpc::{self, RpcClient, RpcClientOptions, RpcServerOptions, TcpDialer};
@@ -201,11 +202,11 @@ impl ClusterRole {
             Self::Server(bootstrap) => bootstrap.problem(),
             Self::Client(remote) => remote.foreign_servers_problem().or_else(|| {
                 let next_step = "restore a snapshot, or give this agent new tokens";
-                Some(AgentProblem::warning(
-                    "cluster",
-                    remote.cache.restore_wait_warning()?,
-                    next_step,
-                ))
+                let cause = remote.cache.restore_wait_warning()?;
+                Some(
+                    AgentProblem::warning("cluster", cause, next_step)
+                        .caused_by(Condition::OtherCluster),
+                )
             }),
         }
     }

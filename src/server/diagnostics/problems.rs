@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use lictor_api::AgentReport;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
-use lictor_base::model::report::agent_problem::{AgentProblem, ProblemReport};
+use lictor_base::model::report::agent_problem::{AgentProblem, AgentReport, ProblemReport};
+use lictor_base::model::report::condition::Condition;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
@@ -88,6 +88,7 @@ impl ProblemExchange {
             .map(|reason| format!("The catalog is unavailable: {reason}"))
             .map(|cause| {
                 AgentProblem::warning("catalog", &cause, "see `lictor help troubleshooting`")
+                    .caused_by(Condition::CatalogUnavailable)
             });
         [(ProblemSource::Catalog, unavailable), (ProblemSource::Cluster, self.role.problem())]
     }

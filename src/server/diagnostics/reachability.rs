@@ -5,11 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use lictor_api::AgentReport;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::limits::UNREACHABLE_MEMBERS_MAX;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::agent_problem::{AgentProblem, AgentReport};
 use lictor_base::util::list::abbreviate_list;
 use lictor_state::cluster::Proposer;
 

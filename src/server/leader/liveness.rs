@@ -14,6 +14,7 @@ use lictor_base::model::cluster::member::PingOutcome;
 use lictor_base::model::limits::NODE_FAILURE_TIMEOUT_MIN;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::condition::Condition;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::util::list::abbreviate_list;
@@ -254,7 +255,7 @@ impl LivenessMonitor {
             GoDuration(self.timeouts.mass_failure_grace)
         );
         let next_step = "check the servers' network, or run `lictor force-leave NAME` for machines that are down";
-        AgentProblem::critical(AgentProblem::MASS_FAILURE, &cause, next_step)
+        AgentProblem::critical("client agents", &cause, next_step).caused_by(Condition::MassFailure)
     }
 
     /// Returns the monotonic time, so that a step of the wall clock fails no node.

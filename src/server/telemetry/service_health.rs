@@ -1,7 +1,7 @@
 //! Computes the gauges for problems and the health of services. They are computed for each snapshot
 //! and never stored, so that a deleted service leaves no series behind.
 
-use lictor_api::{AgentBackend as _, ClusterSummary, Metric};
+use lictor_api::{AgentBackend as _, Metric, summarize_cluster};
 use lictor_base::model::report::agent_problem::ProblemSeverity;
 use lictor_base::model::report::severity::{ServiceHealth, ServiceState};
 use lictor_state::acl::Authorizer;
@@ -16,7 +16,7 @@ pub(crate) fn service_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatu
     let view = handle.reader.load();
     let settings = handle.dns_settings();
     let acl = Authorizer::allow_all();
-    let mut summary = ClusterSummary::collect(handle, cluster, &handle.identity.node, &view, &acl);
+    let mut summary = summarize_cluster(handle, cluster, &handle.identity.node, &view, &acl);
     let evaluator =
         HealthEvaluator::new(&settings.selection, settings.only_passing, handle, handle.now());
     let mut services = evaluator.evaluate_all(&view, &summary.lost, |_| true);

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use lictor_agent::LocalView;
 use lictor_api::AgentBackend as _;
-use lictor_api::can_read_service_of;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::report::severity::DUPLICATE_CLUSTER_NOTICE;
 use lictor_base::model::time::GoDuration;
@@ -14,6 +13,7 @@ use lictor_cluster::remote::PrefetchState;
 use lictor_state::acl::Authorizer;
 use lictor_state::catalog::View;
 use lictor_state::cluster::ClusterStatus;
+use lictor_state::diagnosis::can_read_service_of;
 
 use crate::api_backend::RunningAgentHandle;
 use crate::cluster::datacenters::DatacenterRouter;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +10,7 @@ use crate::model::limits::{
     PROBLEM_REPORT_BYTES_MAX, PROBLEM_TEXT_CHARS_MAX, PROBLEMS_REPORTED_MAX,
 };
 use crate::model::name::{NodeName, ServiceId, ServiceName};
+use crate::model::report::condition::Condition;
 use crate::model::time::Now;
 use crate::util::redact::redact;
 use crate::util::terminal::escape_for_terminal;
@@ -21,6 +23,7 @@ pub struct AgentProblem {
     /// and is empty if the agent as a whole is affected.
     pub subject: String,
     pub severity: ProblemSeverity,
+    pub condition: Condition,
     /// When the agent first raised the problem.
     pub since: Now,
     /// A clause that can be understood without the subject. Every change is logged and sent to the
@@ -43,9 +46,6 @@ pub struct AgentProblem {
     /// The node of a Kubernetes cluster whose instances may be outdated because of this problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unconfirmed_node: Option<NodeName>,
-    /// Whether the problem is that the current leader runs no external checks.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub stops_external_checks: bool,
     /// Whether the problem concerns the whole cluster, so that it stays the same if another server
     /// reports it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -91,6 +91,12 @@ pub struct ProblemReport {
     pub notices: Vec<ServiceNotice>,
     /// A checksum of the notices, if there are any.
     pub notices_tag: Option<String>,
+}
+
+/// The problems of one live agent.
+pub struct AgentReport {
+    pub node: NodeName,
+    pub report: Arc<ProblemReport>,
 }
 
 impl ProblemReport {
@@ -150,15 +156,6 @@ impl ProblemReport {
 }
 
 impl AgentProblem {
-    /// The subject of the problem that the leader reports during `mass_failure_grace`.
-    pub const MASS_FAILURE: &str = "client agents";
-
-    /// The subject of the problem that an agent's host lacks its advertised address.
-    pub const LOST_ADDRESS: &str = "advertised address";
-
-    /// The subject of the problem that the catalog lacks changes of an agent.
-    pub const UNSYNCED_CHANGES: &str = "unsynced changes";
-
     #[must_use]
     pub fn warning(subject: &str, cause: &str, next_step: &str) -> Self {
         let [subject, cause, next_step] = [subject, cause, next_step].map(to_safe_line);
@@ -168,6 +165,11 @@ impl AgentProblem {
     #[must_use]
     pub fn critical(subject: &str, cause: &str, next_step: &str) -> Self {
         Self { severity: ProblemSeverity::Critical, ..Self::warning(subject, cause, next_step) }
+    }
+
+    #[must_use]
+    pub fn caused_by(self, condition: Condition) -> Self {
+        Self { condition, ..self }
     }
 
     #[must_use]

@@ -3,6 +3,7 @@
 pub mod agent_problem;
 pub mod audit;
 pub mod caveat;
+pub mod condition;
 pub mod consumers;
 pub mod drain;
 pub mod explanation;

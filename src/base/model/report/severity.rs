@@ -12,6 +12,7 @@ use crate::model::cause::{CheckCause, CheckTexts};
 use crate::model::check::redacted_first_line;
 use crate::model::health::HealthSeverity;
 use crate::model::report::agent_problem::{AgentProblem, ProblemSeverity, to_safe_line};
+use crate::model::report::condition::{Condition, remove_symptoms};
 use crate::model::time::Now;
 
 /// Returns all problems, most severe first. `nodes` has the most severe node check of each node
@@ -30,7 +31,7 @@ pub(super) fn rank_problems(
             affected.entry(node).or_default().push(service);
         }
     }
-    let mut problems = cluster.problems();
+    let mut problems = cluster.diagnose();
     problems.extend(services.iter().filter_map(|service| service.problem()));
     let mut node_problems: Vec<_> = nodes
         .iter()
@@ -99,6 +100,8 @@ impl ProblemKind {
 #[serde(default, rename_all = "PascalCase")]
 pub struct Problem {
     pub kind: ProblemKind,
+    #[serde(skip)]
+    pub condition: Condition,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub servers: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -165,6 +168,8 @@ pub struct ClusterFacts {
     pub healthy_voters: usize,
     /// The problems that no check's status shows, such as those that agents report.
     pub others: Vec<Problem>,
+    /// The servers whose node has failed, or has returned only just now.
+    pub failed_servers: Vec<String>,
 }
 
 /// A check that is not passing.
@@ -404,6 +409,7 @@ impl Problem {
                 ProblemSeverity::Critical => ProblemKind::Critical,
                 ProblemSeverity::Warning => ProblemKind::Warning,
             },
+            condition: problem.condition,
             subject: to_safe_line(&problem.subject),
             affected_service: problem.service.clone(),
             is_cluster_wide: problem.is_cluster_wide,
@@ -432,13 +438,20 @@ impl Problem {
 }
 
 impl ClusterFacts {
-    fn problems(&self) -> Vec<Problem> {
+    /// Returns the problems, without the symptoms that other problems explain.
+    #[must_use]
+    pub fn diagnose(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         if !self.has_leader {
-            problems.push(Problem { kind: ProblemKind::NoLeader, ..Problem::default() });
+            problems.push(Problem {
+                kind: ProblemKind::NoLeader,
+                condition: Condition::NoLeader,
+                ..Problem::default()
+            });
         } else if 1 < self.voters && self.healthy_voters <= self.voters / 2 + 1 {
             problems.push(Problem {
                 kind: ProblemKind::NoTolerance,
+                condition: Condition::NoTolerance,
                 servers: Some(self.voters),
                 healthy_servers: Some(self.healthy_voters),
                 ..Problem::default()
@@ -450,6 +463,7 @@ impl ClusterFacts {
             problems.push(Problem { kind, output, ..Problem::default() });
         }
         problems.extend_from_slice(&self.others);
+        remove_symptoms(&mut problems, &self.failed_servers);
         problems
     }
 }

@@ -310,6 +310,7 @@ impl StatusReport {
             voters: voters().count(),
             healthy_voters: voters().filter(|server| server.healthy).count(),
             others: data.other_problems,
+            failed_servers: Vec::new(),
         };
         let health: Vec<_> = services.iter().map(|it| it.evaluate(&data.failing_open)).collect();
         let checks = nodes.iter().map(|it| it.checks.iter().map(to_failing_check).collect());

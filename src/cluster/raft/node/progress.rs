@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::condition::Condition;
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_state::cluster::{ClusterStatus, PeerReport, ProposeError};
 use tokio::time::Instant;
@@ -189,12 +190,15 @@ impl Symptom {
             Self::Stalled | Self::Behind => "see the logs of all servers".to_owned(),
         };
         if is_leader && matches!(self, Self::DiskFull | Self::Unsound | Self::Stalled) {
-            let problem = AgentProblem::critical("writes", &cause, &next_step);
+            let problem = AgentProblem::critical("writes", &cause, &next_step)
+                .caused_by(Condition::WritesFail);
             AgentProblem { is_cluster_wide: true, ..problem }
         } else if let Self::Unconnected(_) = self {
             AgentProblem::warning("connection", &cause, &next_step)
+                .caused_by(Condition::VoterUnreachable)
         } else {
             AgentProblem::warning("replication", &cause, &next_step)
+                .caused_by(Condition::NotReplicating)
         }
     }
 }

@@ -6,11 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use lictor_api::{AgentBackend as _, AgentReport, ClusterSummary};
+use lictor_api::{AgentBackend as _, summarize_cluster};
 use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
-use lictor_base::model::report::agent_problem::{AgentProblem, ServiceNotice};
+use lictor_base::model::report::agent_problem::{AgentProblem, AgentReport, ServiceNotice};
 use lictor_base::model::report::consumers::{
     ConsumerOrigin, ConsumerRecord, LookupName, LookupProtocol,
 };
@@ -125,7 +125,7 @@ fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
     let cluster = Some(handle.proposer.cluster_status()).filter(|it| it.leader.is_some())?;
     let view = handle.reader.load_full();
     let acl = Authorizer::allow_all();
-    let summary = ClusterSummary::collect(handle, &cluster, &handle.identity.node, &view, &acl);
+    let summary = summarize_cluster(handle, &cluster, &handle.identity.node, &view, &acl);
     let lost = summary.lost.iter().map(|(node, it)| ServiceEvent {
         kind: if it.vanished_from.is_some() { EventKind::Problem } else { EventKind::Crashed },
         service: Some(it.service.clone()),
@@ -140,7 +140,7 @@ fn list_problems(handle: &RunningAgentHandle) -> Option<Vec<ServiceEvent>> {
         .to_owned(),
         ..ServiceEvent::default()
     });
-    let others = summary.facts.others.into_iter().map(|it| ServiceEvent {
+    let others = summary.facts.diagnose().into_iter().map(|it| ServiceEvent {
         kind: EventKind::Problem,
         service: ServiceName::new(&it.affected_service.unwrap_or(it.service)).ok(),
         node: NodeName::new(&it.node).ok(),

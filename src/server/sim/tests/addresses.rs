@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 
 use lictor_base::model::report::agent_problem::{AgentProblem, ProblemSeverity};
+use lictor_base::model::report::condition::Condition;
 use serde_json::json;
 
 use crate::sim::agents::file_service_name;
@@ -75,7 +76,7 @@ async fn agent_does_not_move_after_a_short_loss_or_without_reaching_a_server() {
         }
         wait(1).await;
         assert_eq!(agent.agent.members()[0].address, old);
-        assert!(problems(&agent).iter().all(|it| it.subject != AgentProblem::LOST_ADDRESS));
+        assert!(problems(&agent).iter().all(|it| it.condition != Condition::AddressLost));
     }
     cluster.servers.net.cut_link(renumbered(old), cluster.servers.ip(1));
     register_and_renumber(&agent).await;
@@ -93,7 +94,7 @@ async fn lone_server_without_a_replacement_only_reports_the_loss() {
     let server = cluster.server();
     server.control.machine.host.change_address([169, 254, 0, 1].into());
     wait(15).await;
-    let loss = problems(&server).into_iter().find(|it| it.subject == AgentProblem::LOST_ADDRESS);
+    let loss = problems(&server).into_iter().find(|it| it.condition == Condition::AddressLost);
     assert_eq!(loss.unwrap().severity, ProblemSeverity::Critical);
     assert!(!cluster.servers.reader(1).load().node("n1").unwrap().is_marked_failed());
     send(&server, "PUT kv/a", json!(1)).await;

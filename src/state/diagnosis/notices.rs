@@ -5,13 +5,14 @@ use std::iter;
 
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::{NodeName, ServiceName};
-use lictor_base::model::report::agent_problem::ServiceNotice;
-use lictor_state::acl::Authorizer;
+use lictor_base::model::report::agent_problem::{AgentReport, ServiceNotice};
 
-use crate::summary::{AgentReport, list_names};
+use crate::acl::Authorizer;
+use crate::diagnosis::list_names;
 
 /// Returns all notices about `service`. Without a service, returns those that concern no instance.
-pub(crate) fn list_service_notices(
+#[must_use]
+pub fn list_service_notices(
     reports: &[AgentReport],
     service: Option<&ServiceName>,
     acl: &Authorizer,
@@ -33,7 +34,7 @@ pub(crate) fn list_service_notices(
 }
 
 /// Returns each notice that the catalog lacks a change, with the node of its instance.
-pub(crate) fn find_unsynced_instances(
+pub fn find_unsynced_instances(
     reports: &[AgentReport],
 ) -> impl Iterator<Item = (&NodeName, &ServiceNotice)> {
     let notices = reports.iter().flat_map(|it| iter::repeat(&it.node).zip(&it.report.notices));
@@ -42,7 +43,7 @@ pub(crate) fn find_unsynced_instances(
 
 /// Names the agents whose ACL settings are weaker than those of this server, the first of `members`,
 /// and those that have ACLs although it has none.
-pub(crate) fn describe_acl_differences(members: &[Member], acl: &Authorizer) -> Vec<String> {
+pub(super) fn describe_acl_differences(members: &[Member], acl: &Authorizer) -> Vec<String> {
     let Some(own) = members.first().map(|it| &it.tags) else { return Vec::new() };
     let describe = |text: &str, differs: &dyn Fn(&Member) -> bool| {
         let agents = members.iter().filter(|it| it.status == MemberStatus::Alive && differs(it));
