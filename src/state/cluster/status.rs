@@ -161,7 +161,8 @@ pub struct Leadership {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderContact {
     pub has_leader: bool,
-    /// Time since the leader's last message; zero on the leader itself.
+    /// The age of the local view: the time since the last moment whose committed writes it has. It is
+    /// zero on the leader.
     pub last_contact: Duration,
     /// Whether the local view is already fresh enough for a read with the default consistency, so
     /// that the read can skip the read barrier. `false` if in doubt.

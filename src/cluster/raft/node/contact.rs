@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::raft::node::age::AnnouncedCommits;
 use crate::raft::node::consensus::Consensus;
 use crate::raft::types::{LogId, Vote};
 
@@ -27,6 +28,7 @@ pub(super) struct ContactTracker {
     /// The leader's commit index when it first contacted this server. The catalog becomes visible
     /// to readers once it has caught up to this index.
     committed: watch::Sender<Option<u64>>,
+    announced: Mutex<AnnouncedCommits>,
     /// The time at which the catalog loaded from disk becomes visible to readers even without a
     /// leader. `None` on a new server, which has no stored catalog.
     publish_deadline: Mutex<Option<Instant>>,
@@ -42,22 +44,35 @@ impl ContactTracker {
             last_contact_ms,
             acknowledged_ms,
             committed,
+            announced: Mutex::default(),
             publish_deadline: Mutex::default(),
         }
     }
 
     /// Records a message from the leader that arrived at `at`.
     pub(super) fn record_leader_contact(&self, at: Instant, vote: &Vote, committed: Option<LogId>) {
-        let ms = at.saturating_duration_since(self.started).as_millis();
+        let uptime = at.saturating_duration_since(self.started);
+        let ms = uptime.as_millis();
         self.last_contact_ms.fetch_max(u64::try_from(ms).unwrap_or(u64::MAX), Ordering::Relaxed);
         // Ignore a commit index from an earlier term: a new leader does not know the true commit
         // index until it has committed an entry of its own term.
-        let current_term_commit = committed.filter(|id| id.leader_id.term == vote.leader_id.term);
-        if let Some(current_term_commit) = current_term_commit
-            && self.committed.borrow().is_none()
-        {
-            self.committed.send_replace(Some(current_term_commit.index));
+        let Some(commit) = committed.filter(|id| id.leader_id.term == vote.leader_id.term) else {
+            return;
+        };
+        self.announced.lock().record(commit, uptime);
+        if self.committed.borrow().is_none() {
+            self.committed.send_replace(Some(commit.index));
         }
+    }
+
+    /// Returns for how long the catalog at the index `published` has lacked committed entries.
+    pub(super) fn time_behind_leader(&self, published: u64) -> Duration {
+        let Some(since) = self.announced.lock().outdated_since(published) else {
+            return Duration::ZERO;
+        };
+        // A former leader was current for as long as it had a quorum.
+        let acknowledged = Duration::from_millis(self.acknowledged_ms.load(Ordering::Relaxed));
+        self.uptime().saturating_sub(since.max(acknowledged))
     }
 
     /// Returns the time since the last message from a leader, or since startup if there was none.

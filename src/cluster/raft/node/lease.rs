@@ -88,7 +88,8 @@ impl RaftNodeInner {
         if metrics.state == ServerState::Leader {
             self.contact.record_quorum_ack(last_contact);
         }
-        let last_contact = if has_lease { Duration::ZERO } else { self.catalog_age(&metrics) };
+        let last_contact =
+            if has_lease { Duration::ZERO } else { self.time_without_leader(&metrics) };
         let has_lease = has_lease && !self.is_behind_followers(&consensus);
         LeaderContact { has_leader, last_contact, has_lease }
     }
@@ -113,12 +114,12 @@ impl RaftNodeInner {
             && !self.lineage().is_superseded()
     }
 
-    /// Returns the time since the catalog was last known to be current.
+    /// Returns the time since this server last had contact with a working leader, or was one.
     ///
     /// `time_since_last_contact` jumps when the role changes, because a new leader has no quorum
     /// acknowledgement yet and a deposed leader has not heard from its successor. This value does
     /// not, since it uses the most recent contact in either role.
-    fn catalog_age(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
+    fn time_without_leader(&self, metrics: &RaftMetrics<TypeConfig>) -> Duration {
         let last_contact = self.time_since_last_contact(metrics);
         if self.lineage().is_superseded() {
             return self.contact.uptime() + STALE_AGE_MIN;

@@ -25,6 +25,8 @@ mod rpc_handler;
 
 mod contact;
 
+mod age;
+
 mod stored_catalog;
 
 mod stored_age;
@@ -486,8 +488,7 @@ impl Proposer for RaftNode {
 
     fn leader_contact(&self) -> LeaderContact {
         let contact = self.inner.leader_contact_status();
-        let last_contact = self.inner.age_of_stored_catalog().unwrap_or(contact.last_contact);
-        LeaderContact { last_contact, ..contact }
+        LeaderContact { last_contact: self.inner.catalog_age(contact.last_contact), ..contact }
     }
 
     fn command_level(&self) -> CommandLevel {

@@ -68,7 +68,7 @@ impl RaftNodeInner {
     fn contact_to_record(&self) -> Option<Now> {
         let role =
             VoterRole::from_metrics(&self.consensus.load().metrics_rx.borrow_watched(), self.id);
-        let age = self.leader_contact_status().last_contact;
+        let age = self.catalog_age(self.leader_contact_status().last_contact);
         let is_current = self.age_of_stored_catalog().is_none() && self.publisher.has_published();
         (is_current && role != VoterRole::SoleVoter && age < RECORD_INTERVAL)
             .then(|| (self.clock)().before(age))

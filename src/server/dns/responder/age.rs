@@ -1,5 +1,5 @@
-//! Tracks whether a server has loaded its catalog, and the catalog's age: the time since the last
-//! contact with the Raft leader. DNS consults Raft for it at most once per millisecond.
+//! Tracks whether a server has loaded its catalog, and the catalog's age. DNS consults Raft for it at
+//! most once per millisecond.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,8 +13,7 @@ use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::time::{Instant, timeout_at};
 
-/// The time since this server's last contact with the Raft leader, as last measured. It indicates
-/// how stale the catalog may be.
+/// The age of this server's catalog, as last measured.
 pub(crate) struct CatalogAge {
     reader: ViewReader,
     /// `None` on a client agent.
