@@ -20,7 +20,7 @@ pub(super) enum ExcerptAge {
 
 impl CatalogCacheState {
     /// Returns whether `response` is older than some cached data.
-    pub(super) fn is_ahead_of(&self, response: &SubscribeResponse) -> bool {
+    fn is_ahead_of(&self, response: &SubscribeResponse) -> bool {
         response.revision < self.revision_min
     }
 

@@ -107,10 +107,9 @@ impl CatalogCacheState {
         shared: &CatalogCacheInner,
     ) -> Option<SubscribeOutcome> {
         let now = shared.now();
-        // A first fetch accepts an outdated server, whose age is not that of the other entries.
-        let is_subscription = kind == CallKind::Subscription;
-        let confirms_all = answer.age.is_none() && !self.is_ahead_of(&answer);
-        if self.switch == ClusterSwitch::None && (is_subscription || confirms_all) {
+        // A fetch confirms only its own keys. It may be small enough to pass a link that loses the
+        // subscription's responses.
+        if self.switch == ClusterSwitch::None && kind == CallKind::Subscription {
             self.contact.record_response(answer.age);
             self.track_outage();
         }
