@@ -32,6 +32,8 @@ pub enum ProblemSource {
     Catalog,
     /// The agent waits for an earlier cluster, or its Raft storage has failed.
     Cluster,
+    /// The agent's answers have been stale for long.
+    Age,
     /// The agent reaches only part of the gossip pool.
     Gossip,
     /// The leader has lost all client agents, or knows only from RPC that some are alive.
@@ -83,6 +85,7 @@ impl ProblemSource {
             Self::Catalog => "catalog",
             Self::Cluster => "cluster",
             Self::Gossip | Self::Liveness => "gossip",
+            Self::Age => "age",
             Self::Zones => "zones",
             Self::Recursors => "recursors",
             Self::ContainerEngine | Self::Containers => "containers",

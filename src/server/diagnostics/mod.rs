@@ -7,6 +7,8 @@
 
 pub(crate) mod audit;
 
+mod age;
+
 mod consumers;
 
 mod recent_changes;

@@ -24,6 +24,7 @@ use crate::catalog_access::CatalogAccess;
 use crate::cluster::ClusterRole;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::Unavailability;
+use crate::diagnostics::age::report_stale_answers;
 use crate::diagnostics::reachability::{
     describe_unreachable_members, find_leader_outside_gossip, remove_mirrored_problems,
 };
@@ -53,7 +54,14 @@ impl ProblemExchange {
     }
 
     pub(crate) async fn run(self: Arc<Self>) {
-        tokio::join!(biased; self.track_cluster_state(), self.publish(), self.fetch_reports());
+        let is_server = self.role.remote_catalog().is_none();
+        tokio::join!(
+            biased;
+            self.track_cluster_state(),
+            report_stale_answers(&*self.proposer, &self.own, is_server),
+            self.publish(),
+            self.fetch_reports(),
+        );
     }
 
     /// Returns the report of each live agent that has problems, and of each agent

@@ -66,6 +66,8 @@ fn set_agent_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatus) {
     metrics::gauge!("consul.raft.applied_index").set(cluster.applied_index as f64);
     metrics::gauge!("consul.raft.last_index").set(cluster.last_log as f64);
     metrics::gauge!("consul.rpc.queries_blocking").set(handle.reader.blocking_query_count() as f64);
+    let age = handle.proposer.leader_contact().last_contact;
+    metrics::gauge!("lictor.catalog.age_seconds").set(age.as_secs_f64());
     let dropped: usize = handle.log_lines_dropped.iter().map(ErrorCounter::dropped_lines).sum();
     metrics::gauge!("lictor.log.lines_dropped").set(dropped as f64);
     let late = handle.agent.late_checks();

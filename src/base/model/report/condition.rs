@@ -39,6 +39,8 @@ pub enum Condition {
     MassFailure,
     /// The leader runs no external checks.
     ExternalChecksStopped,
+    /// The agent's catalog has long lacked committed writes, or may lack them.
+    StaleAnswers,
     /// Also stands for the conditions of later versions.
     #[default]
     #[serde(other)]
@@ -55,8 +57,8 @@ enum Scope {
 /// Each row has a symptom, and the causes that explain it.
 const EXPLANATIONS: &[(Condition, Scope, &[Condition])] = {
     use Condition::{
-        CatalogUnavailable, DiskFailed, NoTolerance, NodeFailed, NotReplicating, OtherCluster,
-        UnsyncedChanges, VoterUnreachable, WritesFail,
+        AddressLost, CatalogUnavailable, DiskFailed, NoLeader, NoTolerance, NodeFailed,
+        NotReplicating, OtherCluster, StaleAnswers, UnsyncedChanges, VoterUnreachable, WritesFail,
     };
     use Scope::{Anywhere, SameNode};
     &[
@@ -65,6 +67,9 @@ const EXPLANATIONS: &[(Condition, Scope, &[Condition])] = {
         (WritesFail, SameNode, &[CatalogUnavailable, OtherCluster, DiskFailed]),
         (NotReplicating, SameNode, &[CatalogUnavailable, OtherCluster, DiskFailed, NodeFailed]),
         (VoterUnreachable, SameNode, &[CatalogUnavailable, OtherCluster, DiskFailed, NodeFailed]),
+        (StaleAnswers, Anywhere, &[NoLeader]),
+        (StaleAnswers, SameNode, &[CatalogUnavailable, OtherCluster, DiskFailed, NodeFailed]),
+        (StaleAnswers, SameNode, &[AddressLost, NotReplicating]),
     ]
 };
 
