@@ -20,7 +20,7 @@ use lictor_base::model::time::Now;
 use lictor_state::catalog::selection::Verdict;
 use lictor_state::catalog::severity::{OutageHistory, ServicePhase};
 use lictor_state::catalog::{Instance, View};
-use lictor_state::diagnosis::notices::find_unsynced_instances;
+use lictor_state::diagnosis::notices::{count_denying_agents, find_unsynced_instances};
 use tokio::time::timeout;
 
 use crate::{AgentBackend, Api};
@@ -29,6 +29,7 @@ pub(crate) struct CaveatFinder<'a> {
     view: &'a View,
     settings: &'a DnsSettings,
     history: &'a dyn OutageHistory,
+    reports: &'a [AgentReport],
     now: Now,
     /// Empty if this server or the leader runs no external checks.
     networks: ProbeNetworks,
@@ -54,6 +55,7 @@ impl<'a> CaveatFinder<'a> {
             view,
             settings,
             history: backend,
+            reports,
             now: backend.now(),
             unresolvable: &[],
             networks: if is_stopped {
@@ -92,6 +94,9 @@ impl<'a> CaveatFinder<'a> {
         let has_addresses = with(Verdict::Preferred).any(|it| it.address().ip().is_some());
         let networks = &self.networks;
         let phase = ServicePhase::of(instances.iter().map(|it| it.0), self.history);
+        let denying_agents = instances
+            .first()
+            .map_or(0, |it| count_denying_agents(self.reports, &it.0.service.name));
         let caveats = instances.iter().filter_map(|&(instance, verdict)| {
             let not_checked =
                 instance.checks().find_map(|it| self.view.why_not_checked(it, networks));
@@ -113,6 +118,15 @@ impl<'a> CaveatFinder<'a> {
                     ""
                 };
                 (CaveatKind::Unconfirmed, format!("its cluster does not confirm it{standby}"))
+            } else if verdict.is_available() && denying_agents > 0 {
+                let agents = if denying_agents == 1 {
+                    "one agent".to_owned()
+                } else {
+                    format!("{denying_agents} agents")
+                };
+                let text =
+                    format!("the DNS token of {agents} cannot read it; `lictor status` names them");
+                (CaveatKind::Denied, text)
             } else if has_addresses
                 && verdict == Verdict::Preferred
                 && matches!(instance.address(), Address::Host(_))

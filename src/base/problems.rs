@@ -52,6 +52,8 @@ pub enum ProblemSource {
     CertificateRenewal,
     Reload,
     Tokens,
+    /// The DNS token can read no service or no node.
+    DeniedQueries,
     AclReplication,
     Kubernetes,
     /// A follower cannot use a cluster's API.
@@ -96,6 +98,7 @@ impl ProblemSource {
             Self::CertificateFiles | Self::CertificateRenewal => "certificates",
             Self::Reload => "reload",
             Self::Tokens => "tokens",
+            Self::DeniedQueries => "denied_queries",
             Self::AclReplication => "acl_replication",
             Self::Kubernetes | Self::KubernetesAccess => "kubernetes",
             Self::LateExternalChecks | Self::ExternalChecks => "external_checks",

@@ -102,6 +102,7 @@ impl LagMonitor {
             instance: Some((*instance).clone()),
             text: "the catalog lacks its latest change".to_owned(),
             is_unsynced: true,
+            is_denied: false,
         });
         problems.set_notices(ProblemSource::UnsyncedChanges, notices.collect());
         let refusals = problems.of_source(ProblemSource::RefusedRegistrations);

@@ -41,6 +41,7 @@ impl StallReporter {
             instance: Some(it.definition.id.clone()),
             text: "its agent processes no check results".to_owned(),
             is_unsynced: true,
+            is_denied: false,
         });
         self.problems.set_notices(SOURCE, notices.collect());
         StallReport(&self.problems)

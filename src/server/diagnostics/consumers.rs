@@ -9,9 +9,10 @@ use std::time::Duration;
 use lictor_base::model::limits::SERVICE_CONSUMERS_MAX;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::consumers::{
-    Consumer, ConsumerOrigin, ConsumerRecord, ConsumerRecords, LookupName,
+    Consumer, ConsumerOrigin, ConsumerRecord, ConsumerRecords, LookupName, LookupProtocol,
 };
 use lictor_base::model::time::Now;
+use lictor_base::problems::ProblemList;
 use lictor_base::supervise::block_in_place;
 use lictor_state::catalog::View;
 use tokio::time::{Instant, sleep};
@@ -21,7 +22,7 @@ use crate::diagnostics::{ClusterDiagnostics, DiagnosticsRequest};
 
 impl ClusterDiagnostics {
     /// Records the queued lookups. A client agent also reports them.
-    pub(crate) async fn track_consumers(self: Arc<Self>, node: NodeName) {
+    pub(crate) async fn track_consumers(self: Arc<Self>, node: NodeName, problems: ProblemList) {
         let Some(log) = &self.consumers else { return };
         let mut report_at = Instant::now();
         let mut is_reported = true;
@@ -32,8 +33,9 @@ impl ClusterDiagnostics {
             sleep(QUEUE_POLL_INTERVAL).await;
         };
         loop {
-            wait(is_reported).await;
+            wait(is_reported && self.denied_queries.is_empty()).await;
             self.store_queued_lookups(&node);
+            self.denied_queries.report(&problems);
             if self.is_server || Instant::now() < report_at {
                 is_reported = self.is_server;
                 continue;
@@ -51,8 +53,11 @@ impl ClusterDiagnostics {
     }
 
     fn store_queued_lookups(&self, node: &NodeName) {
-        let queued = self.consumers.iter().flat_map(|log| log.take_queued());
-        self.store_lookups(queued.map(|(name, client, via)| {
+        let queued: Vec<_> = self.consumers.iter().flat_map(|log| log.take_queued()).collect();
+        let by_dns =
+            queued.iter().filter(|(name, _, via)| *via == LookupProtocol::Dns && !name.is_query);
+        self.denied_queries.record(by_dns.map(|(lookup, ..)| &lookup.name), &self.reader.load());
+        self.store_lookups(queued.into_iter().map(|(name, client, via)| {
             let origin = if self.is_server {
                 ConsumerOrigin::at_server(client, node)
             } else {

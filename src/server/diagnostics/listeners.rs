@@ -61,7 +61,13 @@ fn find_notices(local: &LocalView, node_ip: Option<IpAddr>) -> Vec<ServiceNotice
             })
         })?;
         let instance = Some(service.id.clone());
-        Some(ServiceNotice { service: service.name.clone(), instance, text, is_unsynced: false })
+        Some(ServiceNotice {
+            service: service.name.clone(),
+            instance,
+            text,
+            is_unsynced: false,
+            is_denied: false,
+        })
     });
     notices.take(PROBLEMS_REPORTED_MAX).collect()
 }

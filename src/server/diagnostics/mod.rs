@@ -11,6 +11,8 @@ mod age;
 
 mod consumers;
 
+mod denied_queries;
+
 mod recent_changes;
 
 mod history;
@@ -48,6 +50,7 @@ use serde::{Deserialize, Serialize};
 use crate::clock;
 use crate::cluster::RpcEndpoint;
 use crate::diagnostics::audit::AuditLog;
+use crate::diagnostics::denied_queries::DeniedQueries;
 use crate::diagnostics::history::HistoryRecorder;
 
 pub(crate) struct ClusterDiagnostics {
@@ -63,6 +66,7 @@ pub(crate) struct ClusterDiagnostics {
     reported_missing: MissingRules,
     /// `None` if tracking is disabled.
     pub(crate) consumers: Option<Arc<ConsumerLog>>,
+    denied_queries: DeniedQueries,
     reader: ViewReader,
     proposer: Arc<dyn Proposer>,
     transport: Arc<dyn RpcTransport>,
@@ -116,6 +120,7 @@ impl ClusterDiagnostics {
             local_missing,
             reported_missing: MissingRules::default(),
             consumers: (!config.settings.disable_consumer_tracking).then(Arc::default),
+            denied_queries: DeniedQueries::new(Arc::clone(tokens)),
             reader: reader.clone(),
             proposer,
             transport: Arc::clone(&endpoint.transport),

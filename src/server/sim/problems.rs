@@ -27,6 +27,7 @@ pub(super) async fn change_problems(hosts: Hosts, mut rng: Rng) {
             instance: None,
             text,
             is_unsynced: false,
+            is_denied: false,
         });
         let change = async {
             handle.agent.problems().own.set(SOURCE, problem);

@@ -318,7 +318,8 @@ fn spawn_catalog_tasks(
     }
     let diagnostics = Arc::clone(&catalog.diagnostics);
     let own_node = node.clone();
-    tasks.spawn("consumers", || diagnostics.track_consumers(own_node));
+    let problems = catalog.problems.clone();
+    tasks.spawn("consumers", || diagnostics.track_consumers(own_node, problems));
     if config.acl.enabled || config.may_adopt_acls() {
         let catalog = catalog.clone();
         tasks.spawn("own tokens", || report_invalid_tokens(catalog));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures_util::future::select_all;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::condition::Condition;
 use lictor_base::problems::ProblemSource;
 use lictor_state::acl::{TokenChangeFuture, TokenError, TokenResolver};
 use lictor_state::cluster::ReadConsistency;
@@ -53,7 +54,10 @@ fn list_own_tokens(catalog: &CatalogAccess) -> Vec<(Principal, AgentProblem)> {
     };
     let dns = describe("dns", &tokens.dns, ", so no service or node resolves")
         .filter(|_| catalog.resolver.token_secret_for_principal(&Principal::Dns).is_some())
-        .map(|(token, cause)| (token, AgentProblem::critical("DNS token", &cause, NEXT_STEP)));
+        .map(|(token, cause)| {
+            let problem = AgentProblem::critical("DNS token", &cause, NEXT_STEP);
+            (token, problem.caused_by(Condition::DnsTokenUnknown))
+        });
     let agent = describe("agent", &tokens.agent, "")
         .map(|(token, cause)| (token, AgentProblem::warning("agent token", &cause, NEXT_STEP)));
     dns.into_iter().chain(agent).collect()

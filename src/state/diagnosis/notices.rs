@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::iter;
 
 use lictor_base::model::cluster::member::{Member, MemberStatus};
+use lictor_base::model::limits::PROBLEMS_REPORTED_MAX;
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::report::agent_problem::{AgentReport, ServiceNotice};
 
@@ -19,10 +20,11 @@ pub fn list_service_notices(
 ) -> Vec<String> {
     let mut lines = BTreeSet::new();
     for AgentReport { node, report, .. } in reports {
-        for ServiceNotice { service: name, instance, text, .. } in &report.notices {
+        for ServiceNotice { service: name, instance, text, is_denied, .. } in &report.notices {
             let is_selected = service.map_or(instance.is_none(), |it| it == name);
             lines.extend(match instance {
-                _ if !is_selected || !acl.can_read_service(name) => None,
+                // A denial appears as a problem and as a caveat instead.
+                _ if !is_selected || *is_denied || !acl.can_read_service(name) => None,
                 Some(id) => acl.can_read_node(node).then(|| format!("{id} on {node}: {text}")),
                 None => Some(text.clone()),
             });
@@ -39,6 +41,17 @@ pub fn find_unsynced_instances(
 ) -> impl Iterator<Item = (&NodeName, &ServiceNotice)> {
     let notices = reports.iter().flat_map(|it| iter::repeat(&it.node).zip(&it.report.notices));
     notices.filter(|(_, notice)| notice.is_unsynced)
+}
+
+/// Counts the agents whose DNS denies the queries for `service`.
+#[must_use]
+pub fn count_denying_agents(reports: &[AgentReport], service: &ServiceName) -> usize {
+    let denies = |it: &&AgentReport| {
+        let mut denials = it.report.notices.iter().filter(|it| it.is_denied);
+        // An agent lists only so many, and denies all others too.
+        denials.clone().count() == PROBLEMS_REPORTED_MAX || denials.any(|it| it.service == *service)
+    };
+    reports.iter().filter(denies).count()
 }
 
 /// Names the agents whose ACL settings are weaker than those of this server, the first of `members`,

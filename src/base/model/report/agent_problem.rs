@@ -78,6 +78,9 @@ pub struct ServiceNotice {
     /// healthy.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unsynced: bool,
+    /// Whether the reporting agent's DNS denies the queries for the service.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_denied: bool,
 }
 
 /// The bounded list of an agent's problems, which servers fetch from it.
@@ -237,8 +240,13 @@ mod tests {
     fn largest_report_fits_in_a_gossip_frame() {
         let report = ProblemReport::new(numbered(200, &"🦀".repeat(10_000)));
         let service = ServiceName::new("a").unwrap();
-        let notice =
-            ServiceNotice { service, instance: None, text: "x".repeat(70), is_unsynced: false };
+        let notice = ServiceNotice {
+            service,
+            instance: None,
+            text: "x".repeat(70),
+            is_unsynced: false,
+            is_denied: false,
+        };
         let report = report.with_notices(std::iter::repeat(&notice));
         let bytes = rmp_serde::to_vec_named(&report).unwrap().len();
         assert!(bytes < crate::model::limits::GOSSIP_FRAME_BYTES_MAX - 8_192, "{bytes}");

@@ -72,6 +72,9 @@ pub enum CaveatKind {
     /// only at the address that it is leaving.
     #[serde(rename = "starting")]
     Starting,
+    /// The DNS token of an agent cannot read it, and clients of that agent request it.
+    #[serde(rename = "denied")]
+    Denied,
     /// Its source cannot confirm its health. This also stands for the kinds of later versions.
     #[serde(rename = "unconfirmed", other)]
     Unconfirmed,
@@ -83,6 +86,7 @@ impl CaveatKind {
     pub fn unknown_health(self) -> Option<&'static str> {
         match self {
             Self::NotChecked => Some("not checked"),
+            Self::Denied => Some("denied"),
             Self::Unconfirmed => Some("unconfirmed"),
             Self::SrvOnly | Self::BadAddress | Self::Starting => None,
         }

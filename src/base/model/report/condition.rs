@@ -41,6 +41,10 @@ pub enum Condition {
     ExternalChecksStopped,
     /// The agent's catalog has long lacked committed writes, or may lack them.
     StaleAnswers,
+    /// The cluster does not know the agent's DNS token.
+    DnsTokenUnknown,
+    /// The agent denies DNS queries, because its token can read no service or no node.
+    QueriesDenied,
     /// Also stands for the conditions of later versions.
     #[default]
     #[serde(other)]
@@ -57,8 +61,9 @@ enum Scope {
 /// Each row has a symptom, and the causes that explain it.
 const EXPLANATIONS: &[(Condition, Scope, &[Condition])] = {
     use Condition::{
-        AddressLost, CatalogUnavailable, DiskFailed, NoLeader, NoTolerance, NodeFailed,
-        NotReplicating, OtherCluster, StaleAnswers, UnsyncedChanges, VoterUnreachable, WritesFail,
+        AddressLost, CatalogUnavailable, DiskFailed, DnsTokenUnknown, NoLeader, NoTolerance,
+        NodeFailed, NotReplicating, OtherCluster, QueriesDenied, StaleAnswers, UnsyncedChanges,
+        VoterUnreachable, WritesFail,
     };
     use Scope::{Anywhere, SameNode};
     &[
@@ -70,6 +75,7 @@ const EXPLANATIONS: &[(Condition, Scope, &[Condition])] = {
         (StaleAnswers, Anywhere, &[NoLeader]),
         (StaleAnswers, SameNode, &[CatalogUnavailable, OtherCluster, DiskFailed, NodeFailed]),
         (StaleAnswers, SameNode, &[AddressLost, NotReplicating]),
+        (QueriesDenied, SameNode, &[DnsTokenUnknown]),
     ]
 };
 

@@ -232,6 +232,7 @@ fn find_vanished_tags(
         );
         (resolves(None) && !resolves(Some(&tag))).then_some(ServiceNotice {
             is_unsynced: false,
+            is_denied: false,
             service: name,
             instance: None,
             text,
