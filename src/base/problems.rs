@@ -66,6 +66,8 @@ pub enum ProblemSource {
     DataDir,
     /// The leader reaches no server of another datacenter.
     Datacenters,
+    /// This server's requests to another datacenter keep failing.
+    DatacenterRequests,
     Backups,
     /// A server cannot read its history of services.
     History,
@@ -103,7 +105,7 @@ impl ProblemSource {
             Self::Kubernetes | Self::KubernetesAccess => "kubernetes",
             Self::LateExternalChecks | Self::ExternalChecks => "external_checks",
             Self::DataDir => "data_dir",
-            Self::Datacenters => "datacenters",
+            Self::Datacenters | Self::DatacenterRequests => "datacenters",
             Self::Backups => "backups",
             Self::Audit => "audit",
             Self::History => "history",

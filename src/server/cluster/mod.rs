@@ -322,7 +322,7 @@ impl ClusterService {
                 let pool = sockets.wan;
                 let servers =
                     PoolHandle::start(PoolKind::Wan, config, server, pool, !seed, &stop_gossip)?;
-                spawn_wan_tasks(config, &lan_pool, &servers, datacenters, group);
+                spawn_wan_tasks(context, &lan_pool, &servers, datacenters, group);
                 old_callers.wan_pool.get_or_init(|| servers.clone());
                 Some(servers)
             }
@@ -423,7 +423,7 @@ fn spawn_server_or_client_tasks(
 
 /// Spawns the tasks that join the WAN pool and track the servers of other datacenters.
 fn spawn_wan_tasks(
-    config: &Config,
+    ClusterContext { config, catalog, .. }: ClusterContext<'_>,
     lan_pool: &PoolHandle,
     servers: &PoolHandle,
     datacenters: &DatacenterRouter,
@@ -438,7 +438,8 @@ fn spawn_wan_tasks(
     });
     let datacenters = datacenters.clone();
     let pool_handle = servers.clone();
-    tasks.spawn("datacenters", || datacenters.watch_wan_pool(pool_handle));
+    let problems = catalog.problems.clone();
+    tasks.spawn("datacenters", || datacenters.watch_wan_pool(pool_handle, problems));
 }
 
 async fn step_down_from_raft(raft: &RaftNode, is_leave: bool) {

@@ -9,10 +9,11 @@ use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::kv::BACKUP_DEADLINE_KEY;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::condition::Condition;
 use lictor_base::model::time::Now;
 use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_cluster::leader::alive_servers;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::clock;
 use crate::cluster::datacenters::DatacenterRouter;
@@ -28,6 +29,7 @@ impl LeaderTask for ClusterMonitor {
     const NAME: &'static str = "cluster problems";
 
     async fn run(&self, term: &LeaderTerm) {
+        let started = Instant::now();
         loop {
             let deadline = term.reader.load().kv_pair(BACKUP_DEADLINE_KEY).cloned();
             let overdue = deadline.and_then(|it| describe_overdue_backup(&it.value, clock::now()));
@@ -38,9 +40,12 @@ impl LeaderTask for ClusterMonitor {
                 let blocked =
                     join_all(names.iter().map(|it| probe_rpc_ports(router, it, &servers))).await;
                 let unreachable = describe_unreachable_datacenters(&servers);
+                let is_join_overdue =
+                    router.has_never_joined() && started.elapsed() >= JOIN_TIME_MAX;
+                let never_joined = is_join_overdue.then(describe_failed_join);
                 self.problems.set(
                     ProblemSource::Datacenters,
-                    blocked.into_iter().flatten().chain(unreachable),
+                    blocked.into_iter().flatten().chain(unreachable).chain(never_joined),
                 );
             }
             sleep(POLL_INTERVAL).await;
@@ -66,6 +71,7 @@ fn describe_unreachable_datacenters(servers: &[Member]) -> Vec<AgentProblem> {
         let next_step =
             "see `lictor members -wan`; remove retired servers with `lictor force-leave`";
         AgentProblem::warning(&format!("datacenter {name}"), &cause, next_step)
+            .caused_by(Condition::DatacenterUnreachable)
     });
     problems.collect()
 }
@@ -90,7 +96,14 @@ async fn probe_rpc_ports(
     let cause = format!("no server of the datacenter {name} responds on its RPC port");
     let next_step =
         format!("open TCP port {port} between the servers, and compare their TLS settings");
-    Some(AgentProblem::warning(&format!("datacenter {name}"), &cause, &next_step))
+    let problem = AgentProblem::warning(&format!("datacenter {name}"), &cause, &next_step);
+    Some(problem.caused_by(Condition::DatacenterUnreachable))
+}
+
+fn describe_failed_join() -> AgentProblem {
+    let cause = "`retry_join_wan` has never reached a server of another datacenter";
+    let next_step = "see this server's log for the reason, or remove the setting";
+    AgentProblem::warning("WAN join", cause, next_step)
 }
 
 fn describe_overdue_backup(value: &[u8], now: Now) -> Option<AgentProblem> {
@@ -104,6 +117,7 @@ fn describe_overdue_backup(value: &[u8], now: Now) -> Option<AgentProblem> {
     })
 }
 
+const JOIN_TIME_MAX: Duration = Duration::from_secs(30);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 

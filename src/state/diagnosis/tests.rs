@@ -85,10 +85,19 @@ fn failed_writes_are_critical_for_every_token_and_name_their_cause_if_allowed() 
         .with_finding(1, finding.caused_by(Condition::WritesFail))
         .with_report(1, warning("broken disk", Condition::DiskFailed))
         .with_report(4, warning("unsynced", Condition::UnsyncedChanges));
-    site.check(&Authorizer::allow_all(), &expect![[""]]);
-    site.check(&reader_of(&[NamedResource::Node, NamedResource::Agent]), &expect![[""]]);
-    site.check(&reader_of(&[NamedResource::Node]), &expect![[""]]);
-    site.check(&Authorizer::deny_all(), &expect![[""]]);
+    site.check(&Authorizer::allow_all(), &expect!["Critical [n1] [broken disk]"]);
+    site.check(
+        &reader_of(&[NamedResource::Node, NamedResource::Agent]),
+        &expect!["Critical [n1] [broken disk]"],
+    );
+    site.check(
+        &reader_of(&[NamedResource::Node]),
+        &expect![[r#"
+        Warning [n1] [the agent has a problem]
+        Warning [n4] [the agent has a problem]
+        Critical [n1] [the leader cannot commit writes]"#]],
+    );
+    site.check(&Authorizer::deny_all(), &expect!["Critical [] [the leader cannot commit writes]"]);
 }
 
 #[test]
@@ -98,7 +107,14 @@ fn finding_about_a_follower_is_shown_unless_it_has_a_cause_of_its_own() {
         .with_finding(3, warning("silent", Condition::NotReplicating))
         .with_report(2, warning("broken disk", Condition::DiskFailed))
         .with_report(3, warning("invalid zone", Condition::Other));
-    site.check(&Authorizer::allow_all(), &expect![[""]]);
+    site.check(
+        &Authorizer::allow_all(),
+        &expect![[r#"
+        NoTolerance [] []
+        Warning [n2] [broken disk]
+        Warning [n3] [invalid zone]
+        Warning [n3] [silent]"#]],
+    );
 }
 
 #[test]
@@ -112,6 +128,8 @@ fn stored_query_with_a_pattern_of_rust_is_reported() {
     let command = Command::PreparedQueryCreate(serde_json::from_value(query).unwrap());
     let mut site = Site::default();
     apply(&mut site.catalog, Revision(2), Now(1), &command);
-    site.check(&Authorizer::allow_all(), &expect![[""]]);
+    site.check(&Authorizer::allow_all(), &expect![[r#"
+        NoTolerance [] []
+        Warning [n1] [`geo` cannot run: Bad Regexp: error parsing regexp: invalid or unsupported Perl syntax: `(?x) geo`]"#]]);
     site.check(&Authorizer::deny_all(), &expect![[""]]);
 }

@@ -45,6 +45,10 @@ pub enum Condition {
     DnsTokenUnknown,
     /// The agent denies DNS queries, because its token can read no service or no node.
     QueriesDenied,
+    /// The leader reaches no server of another datacenter.
+    DatacenterUnreachable,
+    /// A server's own requests to another datacenter keep failing.
+    DatacenterRequestsFail,
     /// Also stands for the conditions of later versions.
     #[default]
     #[serde(other)]
@@ -56,16 +60,17 @@ pub enum Condition {
 enum Scope {
     Anywhere,
     SameNode,
+    SameSubject,
 }
 
 /// Each row has a symptom, and the causes that explain it.
 const EXPLANATIONS: &[(Condition, Scope, &[Condition])] = {
     use Condition::{
-        AddressLost, CatalogUnavailable, DiskFailed, DnsTokenUnknown, NoLeader, NoTolerance,
-        NodeFailed, NotReplicating, OtherCluster, QueriesDenied, StaleAnswers, UnsyncedChanges,
-        VoterUnreachable, WritesFail,
+        AddressLost, CatalogUnavailable, DatacenterRequestsFail, DatacenterUnreachable, DiskFailed,
+        DnsTokenUnknown, NoLeader, NoTolerance, NodeFailed, NotReplicating, OtherCluster,
+        QueriesDenied, StaleAnswers, UnsyncedChanges, VoterUnreachable, WritesFail,
     };
-    use Scope::{Anywhere, SameNode};
+    use Scope::{Anywhere, SameNode, SameSubject};
     &[
         (NoTolerance, Anywhere, &[WritesFail]),
         (UnsyncedChanges, Anywhere, &[WritesFail]),
@@ -76,6 +81,7 @@ const EXPLANATIONS: &[(Condition, Scope, &[Condition])] = {
         (StaleAnswers, SameNode, &[CatalogUnavailable, OtherCluster, DiskFailed, NodeFailed]),
         (StaleAnswers, SameNode, &[AddressLost, NotReplicating]),
         (QueriesDenied, SameNode, &[DnsTokenUnknown]),
+        (DatacenterRequestsFail, SameSubject, &[DatacenterUnreachable]),
     ]
 };
 
@@ -124,6 +130,7 @@ impl Scope {
         match self {
             Self::Anywhere => "",
             Self::SameNode => &problem.node,
+            Self::SameSubject => &problem.subject,
         }
     }
 }
@@ -164,7 +171,31 @@ mod tests {
                 }
             }
         }
-        expect![[r#""#]].assert_eq(&text);
+        expect![[r#"
+            WritesFail explains NoTolerance anywhere
+            CatalogUnavailable explains WritesFail at the same place
+            OtherCluster explains WritesFail at the same place
+            DiskFailed explains WritesFail at the same place
+            NodeFailed explains NotReplicating at the same place
+            CatalogUnavailable explains NotReplicating at the same place
+            OtherCluster explains NotReplicating at the same place
+            DiskFailed explains NotReplicating at the same place
+            NodeFailed explains VoterUnreachable at the same place
+            CatalogUnavailable explains VoterUnreachable at the same place
+            OtherCluster explains VoterUnreachable at the same place
+            DiskFailed explains VoterUnreachable at the same place
+            WritesFail explains UnsyncedChanges anywhere
+            NoLeader explains StaleAnswers anywhere
+            NotReplicating explains StaleAnswers at the same place
+            NodeFailed explains StaleAnswers at the same place
+            CatalogUnavailable explains StaleAnswers at the same place
+            OtherCluster explains StaleAnswers at the same place
+            DiskFailed explains StaleAnswers at the same place
+            AddressLost explains StaleAnswers at the same place
+            DnsTokenUnknown explains QueriesDenied at the same place
+            DatacenterUnreachable explains DatacenterRequestsFail at the same place
+        "#]]
+        .assert_eq(&text);
     }
 
     #[test]

@@ -1,8 +1,11 @@
 //! Routes requests to other datacenters, and sorts the datacenters by round-trip time.
 
+mod failures;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -11,6 +14,7 @@ use lictor_api::relay::{DatacenterDirectory, DatacenterServers, Relay};
 use lictor_base::model::cluster::coordinate::Coordinate;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::{Datacenter, NodeName};
+use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::process::new_rng;
 use lictor_cluster::leader::alive_servers;
 use lictor_cluster::remote::{RemoteQueryError, ResolveRequest, ServerRoute};
@@ -20,6 +24,7 @@ use lictor_state::cluster::{RpcCall, RpcError, RpcMethod, RpcTransport};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use self::failures::{ObservedRelay, RequestFailures};
 use crate::cluster::pool::PoolHandle;
 use crate::relay::ServerRelay;
 
@@ -38,6 +43,8 @@ struct DatacenterRouterInner {
     stop: CancellationToken,
     /// Whether any WAN join addresses are configured.
     joins_wan: bool,
+    /// Whether another datacenter has been known at any time since the start.
+    has_joined: AtomicBool,
     /// The primary datacenter's name and the servers to call there, or `None` if this datacenter is
     /// the primary.
     primary: Option<(Datacenter, ServerRoute)>,
@@ -50,6 +57,7 @@ struct DatacenterEntry {
     area: DatacenterServers,
     route: ServerRoute,
     relay: Arc<dyn Relay>,
+    failures: RequestFailures,
 }
 
 impl DatacenterRouter {
@@ -74,6 +82,7 @@ impl DatacenterRouter {
             hold_timeout,
             stop,
             joins_wan,
+            has_joined: AtomicBool::new(false),
             primary,
             entries,
         }))
@@ -111,6 +120,11 @@ impl DatacenterRouter {
             && (entries.iter().any(|entry| entry.has_name(folded)) || is_waiting())
     }
 
+    /// Returns whether WAN join addresses are configured, but no other datacenter has ever responded.
+    pub(crate) fn has_never_joined(&self) -> bool {
+        self.0.joins_wan && !self.0.has_joined.load(Ordering::Relaxed)
+    }
+
     /// Returns the remote datacenters, nearest first.
     pub(crate) fn remote_datacenters(&self) -> Vec<Datacenter> {
         let entries = self.0.entries.load();
@@ -129,11 +143,17 @@ impl DatacenterRouter {
         timeout: Duration,
     ) -> Result<Bytes, RemoteQueryError> {
         let entry = self.0.entries.load().iter().find(|entry| entry.has_name(folded)).cloned();
-        let route = entry.map(|entry| entry.route).filter(|route| route.current().is_some());
+        let entry = entry.filter(|entry| entry.route.current().is_some());
         let no_server =
             || RemoteQueryError::Unreachable(format!("no server of `{folded}` is alive"));
-        let route = route.ok_or_else(no_server)?;
-        route.forward_dns_query(&*self.0.transport, request, timeout).await
+        let DatacenterEntry { route, failures, .. } = entry.ok_or_else(no_server)?;
+        let result = route.forward_dns_query(&*self.0.transport, request, timeout).await;
+        match result {
+            Ok(_) => failures.record_success(),
+            Err(RemoteQueryError::Unreachable(_)) => failures.record_failure(),
+            Err(RemoteQueryError::Overloaded) => {}
+        }
+        result
     }
 
     /// Returns whether a server of another datacenter responds on its RPC port.
@@ -148,12 +168,17 @@ impl DatacenterRouter {
         matches!(self.0.transport.call(server, call).await, Ok(_) | Err(RpcError::Refused(_)))
     }
 
-    /// Keeps each datacenter's server list in sync with the WAN gossip pool.
-    pub(super) async fn watch_wan_pool(self, mut servers: PoolHandle) {
+    /// Keeps each datacenter's server list in sync with the WAN gossip pool, and reports the
+    /// datacenters to which requests keep failing.
+    pub(super) async fn watch_wan_pool(self, mut servers: PoolHandle, problems: ProblemList) {
         let mut ticker = tokio::time::interval(SORT_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             self.rebuild_routes(&servers.members(), servers.coordinate(), &servers.coordinates());
+            let entries = self.0.entries.load_full();
+            let failing =
+                entries.iter().filter_map(|it| it.failures.to_problem(&it.area.datacenter));
+            problems.set(ProblemSource::DatacenterRequests, failing);
             tokio::select! {
                 biased;
                 () = servers.changed() => {}
@@ -177,26 +202,23 @@ impl DatacenterRouter {
                 by_datacenter.entry(name).or_default().push(server.clone());
             }
         }
+        if by_datacenter.keys().any(|name| *name != self.0.local) {
+            self.0.has_joined.store(true, Ordering::Relaxed);
+        }
         let before = self.0.entries.load_full();
         let mut addresses = BTreeMap::new();
         let entries = by_datacenter.into_iter().map(|(datacenter, servers)| {
             let existing = before.iter().find(|entry| entry.area.datacenter == datacenter);
-            let (route, relay) = match existing {
-                Some(entry) => (entry.route.clone(), Arc::clone(&entry.relay)),
-                None => self.build_route_and_http_relay(&datacenter),
-            };
+            let mut entry = existing.cloned().unwrap_or_else(|| self.build_entry(&datacenter));
             let alive: Vec<_> = alive_servers(&servers).iter().map(|peer| peer.address).collect();
-            route.set_servers(&alive);
+            entry.route.set_servers(&alive);
             addresses.extend(alive.into_iter().map(|address| (address, datacenter.clone())));
             let servers = servers.into_iter().map(|server| {
                 let coordinate = coordinates.get(&server.name).copied();
                 (server.name, coordinate)
             });
-            DatacenterEntry {
-                area: DatacenterServers { datacenter, servers: servers.collect() },
-                route,
-                relay,
-            }
+            entry.area = DatacenterServers { datacenter, servers: servers.collect() };
+            entry
         });
         let mut entries: Vec<DatacenterEntry> = entries.collect();
         entries.sort_by_cached_key(|entry| {
@@ -207,12 +229,18 @@ impl DatacenterRouter {
         self.0.entries.store(Arc::new(entries));
     }
 
-    fn build_route_and_http_relay(&self, datacenter: &Datacenter) -> (ServerRoute, Arc<dyn Relay>) {
+    fn build_entry(&self, datacenter: &Datacenter) -> DatacenterEntry {
         let DatacenterRouterInner { dialer, hold_timeout, stop, primary, .. } = &*self.0;
         let existing = primary.as_ref().filter(|(name, _)| name == datacenter);
         let route = existing.map_or_else(new_randomized_server_route, |(_, route)| route.clone());
         let relay = ServerRelay::new(dialer.clone(), route.clone(), *hold_timeout, stop.clone());
-        (route, Arc::new(relay))
+        let failures = RequestFailures::default();
+        DatacenterEntry {
+            area: DatacenterServers { datacenter: datacenter.clone(), servers: Vec::new() },
+            route,
+            relay: Arc::new(ObservedRelay { relay, failures: failures.clone() }),
+            failures,
+        }
     }
 }
 
