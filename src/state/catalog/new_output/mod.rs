@@ -114,7 +114,12 @@ impl Eq for OutputChanges {}
 
 /// Returns whether two versions of a check are the same in a client agent's copy of a service.
 pub(in crate::catalog) fn differs_only_in_output(before: &Arc<Check>, after: &Arc<Check>) -> bool {
-    before.status == after.status && {
+    // Names are equal in any letter case, but the digest of a service covers their spelling.
+    let has_same_spelling = before.node.as_str() == after.node.as_str()
+        && before.id.as_str() == after.id.as_str()
+        && before.service.as_ref().map(|it| it.id.as_str())
+            == after.service.as_ref().map(|it| it.id.as_str());
+    before.status == after.status && has_same_spelling && {
         let before = Arc::unwrap_or_clone(strip_check_details(before));
         Check { modify_revision: after.modify_revision, ..before } == *strip_check_details(after)
     }
