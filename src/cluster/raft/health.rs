@@ -65,8 +65,9 @@ impl DiskHealth {
     pub(in crate::raft) fn new(data_dir: Option<PathBuf>, free_bytes_min: u64) -> Self {
         let cached = data_dir.clone();
         let health = Self::with_free_space_probe(free_bytes_min, move || {
-            // If `statvfs` fails, writes are allowed.
-            Some(disk_usage(cached.as_ref()?).ok()?.available_bytes)
+            // Writes are allowed if `statvfs` fails, or reports no size, as it does for ramfs.
+            let usage = disk_usage(cached.as_ref()?).ok()?;
+            (usage.total_bytes > 0).then_some(usage.available_bytes)
         });
         Self { data_dir, ..health }
     }
