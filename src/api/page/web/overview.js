@@ -77,6 +77,8 @@ function headline(found, failures, { hasLeader, isFiltered }, cluster) {
   if (total('no_tolerance') > 0 || (cluster && serverCounts(cluster).failed > 0))
     return ['degraded', 'The servers need attention'];
   if (failures.length > 0) return ['warning', `${count(failures.length, 'warning needs', 'warnings need')} attention`];
+  const drained = found.Problems.filter(({ Kind, InDNS }) => Kind === 'maintenance' && InDNS === 0).length;
+  if (drained > 0) return ['maintenance', `Maintenance keeps ${count(drained, 'service')} out of DNS`];
   if (isFiltered && found.Nodes.Total === 0)
     return ['unknown', token() ? 'Your token cannot read the cluster status' : 'Log in to see the cluster status'];
   if (found.Nodes.Total === 0) return ['unknown', 'The cluster status is unknown'];
