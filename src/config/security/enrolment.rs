@@ -215,6 +215,10 @@ fn check_first_start(
 ) {
     let is_on = |key| read::get_bool(root, key) == Some(true);
     let is_set = |key| !read::get_str(root, key).is_empty();
+    let has_entries = |key| {
+        root.get(key)
+            .is_some_and(|it| matches!(&it.kind, ValueKind::List(list) if !list.is_empty()))
+    };
     let has_token = settings.join_token.is_some();
     let location = read::key_location(root, "bootstrap_expect");
     if settings.is_enabled() && location.source.ends_with(PACKAGE_SINGLE_FILE) {
@@ -233,6 +237,8 @@ fn check_first_start(
             "join_token_file",
             "cannot be combined with `join_token`",
         ),
+        (settings.is_enabled() && has_entries("retry_join_wan"), "retry_join_wan", CANNOT_FEDERATE),
+        (settings.is_enabled() && has_entries("start_join_wan"), "start_join_wan", CANNOT_FEDERATE),
         (has_token && is_on("bootstrap"), "bootstrap", STARTS_OWN_CLUSTER),
         (
             has_token && !settings.init && read::get_integer(root, "bootstrap_expect") == Some(1),
@@ -323,6 +329,8 @@ const PACKAGE_SINGLE_HINT: &str = "run `systemctl disable --now lictor-server`, 
 
 const DEV_HINT: &str =
     "remove `-dev`; with the container image, pass the command `agent` or `agent -server`";
+
+const CANNOT_FEDERATE: &str = "cannot be combined with `init` or a join token: such a cluster cannot be federated with another datacenter (`lictor help clusters`)";
 
 const STARTS_OWN_CLUSTER: &str =
     "would start a separate cluster, so it cannot be combined with a join token";
