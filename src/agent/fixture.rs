@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use lictor_base::model::address::Address;
+use lictor_base::model::cluster::name_claim::NameClaim;
 use lictor_base::model::definition::{CheckDefinition, Probe, ProbeTiming, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::locality::Locality;
@@ -367,6 +368,7 @@ impl AgentHarness {
         let options = AgentOptions {
             node: node("n1"),
             awaits_address: false,
+            name_claim: tokio::sync::watch::channel(NameClaim::Held).1,
             node_info: NodeAttributes {
                 locality: setup.locality,
                 address: setup.node_address.map_or(node_info().address, Address::Ip),

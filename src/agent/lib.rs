@@ -82,6 +82,7 @@ use std::time::Duration;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use lictor_base::model::check::Check;
+use lictor_base::model::cluster::name_claim::NameClaim;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{NETWORK_PROBES_RUNNING_MAX, SCRIPTS_RUNNING_MAX};
@@ -148,6 +149,7 @@ pub struct AgentOptions {
     /// Whether the address in `node_info` may be unreachable. The agent then registers nothing before
     /// [`Agent::move_node`].
     pub awaits_address: bool,
+    pub name_claim: tokio::sync::watch::Receiver<NameClaim>,
     pub datacenter: Datacenter,
     /// Directory for API registrations and check states. `None` disables persistence.
     pub data_dir: Option<PathBuf>,

@@ -19,6 +19,7 @@ use lictor_base::model::cluster::gossip_key::{
     KeyringOperation, KeyringReport, MemberKeyringReport,
 };
 use lictor_base::model::cluster::member::{Member, MemberStatus};
+use lictor_base::model::cluster::name_claim::NameClaim;
 use lictor_base::model::config::dns::DnsSettings;
 use lictor_base::model::limits::{CERTIFICATE_TTL_DEFAULT, SESSION_TTL_MIN};
 use lictor_base::model::name::{Datacenter, NodeName, ServiceName};
@@ -453,6 +454,7 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         node: node.clone(),
         node_info: attributes,
         awaits_address: false,
+        name_claim: watch::channel(NameClaim::Held).1,
         datacenter: datacenter.clone(),
         data_dir: None,
         script_policy: ScriptPolicy::Never,

@@ -38,6 +38,8 @@ pub enum ProblemSource {
     Gossip,
     /// The leader has lost all client agents, or knows only from RPC that some are alive.
     Liveness,
+    /// Another agent has this agent's name.
+    NameConflict,
     Zones,
     Recursors,
     ContainerEngine,
@@ -90,6 +92,7 @@ impl ProblemSource {
             Self::Cluster => "cluster",
             Self::Gossip | Self::Liveness => "gossip",
             Self::Age => "age",
+            Self::NameConflict => "name_conflict",
             Self::Zones => "zones",
             Self::Recursors => "recursors",
             Self::ContainerEngine | Self::Containers => "containers",

@@ -8,6 +8,7 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use lictor_api::relay::Relay;
 use lictor_base::model::cluster::member::{ClusterTag, Member};
+use lictor_base::model::cluster::name_claim::NameClaim;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::condition::Condition;
@@ -62,6 +63,9 @@ pub(crate) struct CatalogAccess {
     /// `None` on a client agent.
     pub(crate) undo_files: Option<Arc<UndoFiles>>,
     pub(crate) problems: ProblemList,
+    /// Whether this agent may write its node. A server needs no verification, because a copy of it has no
+    /// leader.
+    pub(crate) name_claim: tokio::sync::watch::Sender<NameClaim>,
     /// Opens connections to servers.
     pub(crate) dialer: TcpDialer,
 }
@@ -163,6 +167,7 @@ impl CatalogAccess {
             resolver,
             diagnostics,
             problems: ProblemList::default(),
+            name_claim: tokio::sync::watch::Sender::new(NameClaim::Held),
             dialer,
         })
     }
@@ -245,6 +250,7 @@ impl CatalogAccess {
             resolver,
             diagnostics,
             problems: ProblemList::default(),
+            name_claim: tokio::sync::watch::Sender::new(NameClaim::Unverified),
             dialer,
         }
     }

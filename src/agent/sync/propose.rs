@@ -148,6 +148,9 @@ impl CatalogSyncer {
         may_return: bool,
         author: Author,
     ) -> Result<(), String> {
+        if !self.may_write_node() {
+            return Ok(());
+        }
         let node = self.options.node.clone();
         let command = if may_return {
             FailoverAction::Leave(node).into()

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use futures_util::future::OptionFuture;
+use lictor_base::model::cluster::name_claim::NameClaim;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::CheckId;
 use lictor_base::model::number::Revision;
@@ -121,8 +122,10 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
     let mut restored = syncer.reader.register_waiter(vec![Topic::Restore]);
     let mut entry = syncer.reader.register_waiter(vec![Topic::Node(syncer.options.node.clone())]);
     let mut token_change = syncer.tokens.watch_agent_tokens();
+    let mut name_claim = syncer.options.name_claim.clone();
+    let mut is_held_back = false;
     loop {
-        let mut is_restored = false;
+        let mut needs_full_sync = false;
         let full_at = timer.next_deadline();
         let deadlines = [Some(full_at), deferred.next_deadline(), repair.next_deadline()];
         let next = deadlines.into_iter().flatten().min();
@@ -137,11 +140,12 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
             }
             // The catalog was replaced, for example by a snapshot restore, so its data about this
             // node may be outdated. Run a full sync.
-            () = restored.changed() => is_restored = true,
+            () = restored.changed() => needs_full_sync = true,
             // A new token may allow the writes that the servers have refused.
             Some(()) = OptionFuture::from(token_change.as_mut()) => {
                 token_change = syncer.tokens.watch_agent_tokens();
             }
+            Ok(()) = name_claim.changed(), if is_held_back => needs_full_sync = true,
             changed = syncer.generation.changed() => if changed.is_err() { break },
             () = syncer.clock.sleep_until_deadline(next) => {}
             is_due = syncer.foreign.wait(&mut entry, syncer.clock), if repair.next_deadline().is_none() => {
@@ -154,8 +158,10 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
         let generation = *syncer.generation.borrow_and_update();
         let now = syncer.clock.now();
         let due = deferred.checks_due_for_sync(now);
-        let is_full = is_restored || full_at <= now;
+        let is_full = needs_full_sync || full_at <= now;
         let extent = if is_full { SyncExtent::Full } else { SyncExtent::Incremental };
+        name_claim.mark_unchanged();
+        is_held_back = !syncer.may_write_node();
         let compared = tokio::select! {
             biased;
             () = stop.cancelled() => break,
@@ -214,11 +220,25 @@ pub(crate) struct SyncBaseline {
 }
 
 impl CatalogSyncer {
+    /// Returns `false` while this agent may be a copy of the machine that has its name or node ID.
+    pub(super) fn may_write_node(&self) -> bool {
+        let claim = *self.options.name_claim.borrow();
+        match claim {
+            NameClaim::Held => true,
+            NameClaim::Yielded => false,
+            NameClaim::Unverified => {
+                let view = self.reader.load();
+                let entry = view.node(self.options.node.folded());
+                entry.is_some_and(|it| it.node.address == self.options.node_info.address)
+            }
+        }
+    }
+
     /// Compares the local state with the catalog, and proposes the commands that remove the
     /// differences.
     async fn sync_once(&mut self, due: &BTreeSet<CheckId>, extent: SyncExtent) -> SyncReport {
         let (mut plan, mut scope) = self.plan_next_sync(due, extent);
-        if self.local.load().awaits_address(&self.options) {
+        if self.local.load().awaits_address(&self.options) || !self.may_write_node() {
             let deferred_outputs = plan.deferred_outputs;
             return SyncReport { outcome: SyncOutcome::NoLeader, deferred_outputs, scope };
         }

@@ -29,6 +29,7 @@ use crate::gossip::keyring::Keyring;
 use crate::gossip::log::GossipLogger;
 use crate::gossip::member_file::MemberFileWriter;
 use crate::gossip::membership::{ExchangeOutcome, ExchangePurpose, GossipAction, Membership};
+use crate::gossip::pool::NameStatus;
 use crate::gossip::pool::is_source_allowed;
 use crate::gossip::sockets::{DatagramSocket, StreamDialer};
 use crate::gossip::stream::{self, ExchangeError, StateMessage};
@@ -96,6 +97,7 @@ pub(in crate::gossip) struct PoolDriver {
     pub(in crate::gossip) shared_list: Option<(Now, Bytes)>,
     pub(in crate::gossip) suspects: watch::Sender<Vec<NodeName>>,
     pub(in crate::gossip) unreachable: watch::Sender<Vec<SocketAddr>>,
+    pub(in crate::gossip) name_status: watch::Sender<NameStatus>,
     /// Delivers user events fired by other agents.
     pub(in crate::gossip) events: mpsc::Sender<WireUserEvent>,
     /// `None` if network coordinates are disabled.
@@ -300,6 +302,8 @@ impl PoolDriver {
     /// Executes the state machine's pending actions.
     fn execute_membership_actions(&mut self) {
         // Publish first, so that other agents do not learn of a change before this agent's API does.
+        let claim = self.membership.name_claim();
+        self.name_status.send_if_modified(|it| std::mem::replace(&mut it.claim, claim) != claim);
         self.publish_members();
         if !self.unreachable.borrow().iter().eq(self.membership.unreachable_members()) {
             self.unreachable.send_replace(self.membership.unreachable_members().copied().collect());
@@ -334,6 +338,10 @@ impl PoolDriver {
                 }
                 GossipAction::LogConflict(conflict) => {
                     self.log.log_identity_conflict(&conflict, self.clock.now());
+                }
+                GossipAction::RecordClaimant(address) => {
+                    let claimant = Some((address, tokio::time::Instant::now()));
+                    self.name_status.send_modify(|it| it.claimant = claimant);
                 }
                 GossipAction::SaveMembers(members) => {
                     if let Some(file) = &mut self.file {

@@ -56,7 +56,7 @@ pub use self::error::{GossipError, MISSED_ROTATION_REMEDY};
 pub use self::fallback::BlockedUdp;
 pub use self::keyring::Keyring;
 pub use self::member_file::MemberFile;
-pub use self::pool::{GossipPool, JoinOutcome, PoolOptions};
+pub use self::pool::{GossipPool, JoinOutcome, NameStatus, PoolOptions};
 pub use self::sockets::{
     DatagramSocket, GossipStream, IoFuture, PoolSockets, StreamDialer, StreamListener,
 };

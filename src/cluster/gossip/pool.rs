@@ -14,6 +14,7 @@ use lictor_base::model::cluster::gossip_key::{
     KeyringOperation, KeyringReport, MemberKeyringReport,
 };
 use lictor_base::model::cluster::member::{Member, MemberStatus, MemberTags, PingOutcome};
+use lictor_base::model::cluster::name_claim::NameClaim;
 use lictor_base::model::limits::{EVENTS_WAITING_MAX, MEMBER_TAGS_BYTES_MAX};
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::ProblemReport;
@@ -70,6 +71,7 @@ pub struct GossipPool {
     pruned: watch::Receiver<Vec<Member>>,
     suspects: watch::Receiver<Vec<NodeName>>,
     unreachable: watch::Receiver<Vec<SocketAddr>>,
+    name_status: watch::Receiver<NameStatus>,
     coordinates: watch::Receiver<PoolCoordinates>,
     blocked_udp: watch::Receiver<Option<BlockedUdp>>,
     foreign_agent: watch::Receiver<Option<IpAddr>>,
@@ -84,6 +86,14 @@ pub struct GossipPool {
     joined: Arc<parking_lot::Mutex<Vec<SocketAddr>>>,
     callbacks: Callbacks,
     tasks: TaskTracker,
+}
+
+/// Whether this agent has its name, and whether another agent wants it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NameStatus {
+    pub claim: NameClaim,
+    /// The last agent that has called with this agent's name, and the time of that call.
+    pub claimant: Option<(SocketAddr, tokio::time::Instant)>,
 }
 
 #[derive(Debug, Default)]
@@ -140,6 +150,10 @@ impl GossipPool {
             shared_list: None,
             suspects: watch::Sender::default(),
             unreachable: watch::Sender::default(),
+            name_status: watch::Sender::new(NameStatus {
+                claim: NameClaim::Unverified,
+                claimant: None,
+            }),
             events: events_sender,
             coordinate_tracker: options
                 .has_coordinates
@@ -153,6 +167,7 @@ impl GossipPool {
         };
         let suspects = task.suspects.subscribe();
         let unreachable = task.unreachable.subscribe();
+        let name_status = task.name_status.subscribe();
         let pruned = task.pruned.subscribe();
         let is_address_missing = Arc::clone(&task.fallback.is_address_missing);
         is_address_missing.store(options.local_member.tags.has_lost_address(), Ordering::Relaxed);
@@ -179,6 +194,7 @@ impl GossipPool {
             pruned,
             suspects,
             unreachable,
+            name_status,
             coordinates,
             blocked_udp,
             foreign_agent,
@@ -210,6 +226,11 @@ impl GossipPool {
     #[must_use]
     pub fn watch_suspects(&self) -> watch::Receiver<Vec<NodeName>> {
         self.suspects.clone()
+    }
+
+    #[must_use]
+    pub fn watch_name_status(&self) -> watch::Receiver<NameStatus> {
+        self.name_status.clone()
     }
 
     /// Returns members that are alive, but that this agent reaches over neither UDP nor TCP.

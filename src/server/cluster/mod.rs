@@ -35,6 +35,8 @@ mod peer_addresses;
 
 mod disconnects;
 
+mod name_claim;
+
 mod old_peers;
 
 mod rpc_handler;
@@ -309,6 +311,11 @@ impl ClusterService {
         let own_peers =
             backend.raft().map(|_| catalog.proposer.cluster_status().peers).unwrap_or_default();
         group.spawn("release of the cluster", || refuse_old_cluster(pool, own_peers, main_loop));
+        let name_status = lan_pool.watch_name_status();
+        let claim = catalog.name_claim.clone();
+        let problems = catalog.problems.clone();
+        group
+            .spawn("name conflicts", || name_claim::track_name_claim(name_status, claim, problems));
         let joiner = PoolJoiner::new(&config.join, &lan_pool, requests, config.bootstrap);
         joiner.join_at_startup(config.enrolment.is_enrolled).await.map_err(ServerError::Join)?;
         group.spawn("joining", || joiner.run());

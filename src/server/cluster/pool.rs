@@ -17,6 +17,7 @@ use lictor_base::model::cluster::member::{
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::supervise::TaskGroup;
+use lictor_cluster::gossip::NameStatus;
 use lictor_cluster::gossip::{
     BlockedUdp, CallbackOutcome, GossipError, GossipPool, GossipTiming, MemberFile, PoolOptions,
     PoolSockets,
@@ -153,6 +154,12 @@ impl PoolHandle {
     pub(crate) async fn wait_for_unreachable_member(&self) -> bool {
         let Some(pool) = &self.pool else { return false };
         pool.wait_for_unreachable_member().await
+    }
+
+    /// Without gossip, the watch is closed, and the agent has its name.
+    pub(crate) fn watch_name_status(&self) -> watch::Receiver<NameStatus> {
+        let closed = || watch::channel(NameStatus::default()).1;
+        self.pool.as_ref().map_or_else(closed, GossipPool::watch_name_status)
     }
 
     /// Returns a watch on the sorted names of the suspected members. Without gossip, it is closed.

@@ -83,7 +83,7 @@ pub(crate) fn build_agent_options(
     config: &Config,
     identity: &AgentIdentity,
     checks_running: CheckConcurrency,
-    CatalogAccess { dialer, problems, .. }: &CatalogAccess,
+    CatalogAccess { dialer, problems, name_claim, .. }: &CatalogAccess,
     seed: u64,
 ) -> AgentOptions {
     let scripts =
@@ -96,6 +96,7 @@ pub(crate) fn build_agent_options(
         node: identity.node.clone(),
         node_info: node_attributes(config, identity),
         awaits_address: identity.lost_address.is_some(),
+        name_claim: name_claim.subscribe(),
         datacenter: config.datacenter.clone(),
         data_dir: config.data_dir.clone(),
         script_policy: scripts,

@@ -7,4 +7,5 @@ pub mod event;
 pub mod gossip_key;
 pub mod invitation;
 pub mod member;
+pub mod name_claim;
 pub mod remote_job;

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use foca::{Identity, State};
 use lictor_base::model::cluster::member::MemberStatus;
+use lictor_base::model::cluster::name_claim::NameClaim;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 
@@ -354,6 +355,9 @@ impl Membership {
         if !matches!(self.local.state, LocalMemberState::Active) {
             return;
         }
+        if has_same_name {
+            self.outbox.actions.push(GossipAction::RecordClaimant(other.address));
+        }
         let displaced = self.local.displaced_owner.clone().filter(|(_, owner)| *owner == claimant);
         if let Some((kind, _)) = displaced {
             self.withdraw_from_pool_on_conflict(other, kind);
@@ -379,6 +383,14 @@ impl Membership {
     pub(super) fn should_hide_members_during_conflict(&self) -> bool {
         let LocalMemberState::Yielding(conflict) = &self.local.state else { return false };
         !self.local.tags.values.is_server() && conflict.kind != ConflictKind::Name
+    }
+
+    pub(in crate::gossip) fn name_claim(&self) -> NameClaim {
+        match self.local.state {
+            LocalMemberState::Yielding(_) => NameClaim::Yielded,
+            _ if self.local.is_new => NameClaim::Unverified,
+            _ => NameClaim::Held,
+        }
     }
 
     /// Returns the conflicting agent that keeps this agent out of the pool, if any.

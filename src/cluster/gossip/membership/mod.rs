@@ -131,6 +131,8 @@ pub(in crate::gossip) enum GossipAction {
         purpose: ExchangePurpose,
     },
     LogConflict(IdentityConflict),
+    /// An agent at this address has called with this agent's name.
+    RecordClaimant(SocketAddr),
     /// Persist these members, so that the agent can rejoin after a restart.
     SaveMembers(Vec<SavedMember>),
     /// Deliver a user event fired by another agent.

@@ -412,6 +412,7 @@ impl GossipNetwork {
                     self.start_exchange(agent, to, filter, records, purpose);
                 }
                 GossipAction::LogConflict(conflict) => self.agents[agent].conflicts.push(conflict),
+                GossipAction::RecordClaimant(_) => {}
                 GossipAction::SaveMembers(members) => self.agents[agent].saved_members = members,
                 GossipAction::DeliverEvent(event) => self.agents[agent].events.push(event),
             }
