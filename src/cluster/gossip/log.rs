@@ -61,8 +61,13 @@ impl GossipLogger {
         if !self.should_log(&GossipLogSubject::Conflict(conflict.clone()), now) {
             return;
         }
-        let IdentityConflict { kind, local, other: Claimant { name, address }, is_yielding } =
-            conflict;
+        let IdentityConflict {
+            kind,
+            local,
+            other: Claimant { name, address },
+            is_yielding,
+            is_server,
+        } = conflict;
         if !is_yielding {
             tracing::warn!(
                 "another agent at {address} has the same name as this agent, `{name}` at {local}, and stays out of the pool. \
@@ -72,6 +77,9 @@ impl GossipLogger {
         }
         let (what, remedy) = match kind {
             ConflictKind::Name => ("name".to_owned(), "another name (`-node`)"),
+            ConflictKind::NodeId(id) | ConflictKind::Both(id) if *is_server => {
+                (format!("node id {id}"), "a name of its own (`-node`) and an empty data dir")
+            }
             ConflictKind::NodeId(id) => (
                 format!("node id {id}"),
                 "another node id: delete the file `node-id` in its data dir, or set `-node-id`",

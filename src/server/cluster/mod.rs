@@ -35,6 +35,8 @@ mod peer_addresses;
 
 mod disconnects;
 
+mod copied_server;
+
 mod name_claim;
 
 mod old_peers;
@@ -311,6 +313,13 @@ impl ClusterService {
         let own_peers =
             backend.raft().map(|_| catalog.proposer.cluster_status().peers).unwrap_or_default();
         group.spawn("release of the cluster", || refuse_old_cluster(pool, own_peers, main_loop));
+        if let Some(raft) = backend.raft().cloned() {
+            let pool = lan_pool.clone();
+            let requests = requests.clone();
+            group.spawn("copied server", || {
+                copied_server::refuse_copied_server(raft, pool, requests)
+            });
+        }
         let name_status = lan_pool.watch_name_status();
         let claim = catalog.name_claim.clone();
         let problems = catalog.problems.clone();
@@ -374,7 +383,9 @@ impl ClusterService {
     /// pools.
     pub(crate) async fn step_down(&self, is_leave: bool) {
         if let Some(raft) = self.backend.raft() {
-            step_down_from_raft(raft, is_leave).await;
+            // The removal of a shared Raft ID would take the other server's vote.
+            let is_own_id = copied_server::find_raft_id_twin(&self.lan_pool.members()).is_none();
+            step_down_from_raft(raft, is_leave && is_own_id).await;
         }
         if is_leave {
             let servers = async {

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::version::{BUILD_REVISION, Release};
-use lictor_config::SeedAddress;
 use lictor_state::cluster::RaftPeer;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
@@ -45,14 +44,12 @@ pub(super) async fn refuse_old_cluster(
             pool.changed().await;
         }
         loop {
-            let address = find_old_server(&pool.members(), &own_peers)?.gossip_address();
-            // Other agents may still list a server that has stopped, with its old tags.
-            let seed = SeedAddress { host: address.ip().to_string(), port: Some(address.port()) };
-            let has_responded = pool.join(&[seed]).await.is_ok();
+            let suspect = find_old_server(&pool.members(), &own_peers)?.clone();
+            let has_responded = pool.join_member(&suspect).await;
             sleep(GOSSIP_DELAY).await;
             let members = pool.members();
             let server = find_old_server(&members, &own_peers)?;
-            if has_responded && server.gossip_address() == address {
+            if has_responded && server.name == suspect.name {
                 return describe_old_server(server);
             }
         }

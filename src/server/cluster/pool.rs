@@ -156,6 +156,13 @@ impl PoolHandle {
         pool.wait_for_unreachable_member().await
     }
 
+    /// Exchanges the member list with a member, and returns whether it has responded. Other agents may
+    /// still list a stopped agent as alive, with its old tags.
+    pub(super) async fn join_member(&self, member: &Member) -> bool {
+        let seed = SeedAddress { host: member.address.to_string(), port: Some(member.port) };
+        self.join(&[seed]).await.is_ok()
+    }
+
     /// Without gossip, the watch is closed, and the agent has its name.
     pub(crate) fn watch_name_status(&self) -> watch::Receiver<NameStatus> {
         let closed = || watch::channel(NameStatus::default()).1;

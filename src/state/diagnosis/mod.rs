@@ -88,6 +88,7 @@ impl ClusterSummary {
         problems.extend(describe_checks_not_run(view, evidence.external_check_networks, acl));
         problems.extend(describe_unusable_definitions(evidence, acl));
         problems.extend(describe_members(evidence, acl));
+        problems.extend(describe_shared_raft_ids(members, acl));
         problems.extend(describe_failovers(evidence, acl));
         problems.extend(describe_awaited_agents(view, acl));
         let notices = &mut summary.overview.notices;
@@ -269,6 +270,26 @@ fn describe_members(evidence: &ClusterEvidence<'_>, acl: &Authorizer) -> Vec<Pro
     let ignored =
         members.iter().filter(is_readable).filter_map(|it| describe_ignored_agent(it, view));
     peers.filter_map(describe_unsupported_release).chain(ignored).collect()
+}
+
+fn describe_shared_raft_ids(members: &[Member], acl: &Authorizer) -> Vec<Problem> {
+    let servers: Vec<_> =
+        members.iter().filter(|it| it.is_server() && acl.can_read_node(&it.name)).collect();
+    let describe = |server: &&Member| {
+        let twin =
+            servers.iter().find(|it| it.name < server.name && it.shares_raft_id_with(server))?;
+        let cause = format!(
+            "it has the same Raft ID as {}, so one data directory is a copy of the other",
+            twin.name
+        );
+        let problem = AgentProblem::warning(
+            "Raft ID",
+            &cause,
+            "restart the copy with an empty data directory",
+        );
+        Some(Problem::from_agent(server.name.as_str(), &problem))
+    };
+    servers.iter().filter_map(describe).collect()
 }
 
 fn describe_ignored_agent(Member { name, status, .. }: &Member, view: &View) -> Option<Problem> {

@@ -55,6 +55,16 @@ pub struct Member {
 }
 
 impl Member {
+    /// Returns whether both members are live servers with one Raft ID, and not just two names of a
+    /// renamed server.
+    #[must_use]
+    pub fn shares_raft_id_with(&self, other: &Self) -> bool {
+        self.tags.raft_id().is_some_and(|id| other.tags.raft_id() == Some(id))
+            && self.gossip_address() != other.gossip_address()
+            && self.status == MemberStatus::Alive
+            && other.status == MemberStatus::Alive
+    }
+
     #[must_use]
     pub fn is_server(&self) -> bool {
         self.tags.is_server()

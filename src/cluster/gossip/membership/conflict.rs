@@ -37,6 +37,8 @@ pub(in crate::gossip) struct IdentityConflict {
     pub(in crate::gossip) other: Claimant,
     /// Whether this agent, rather than the other one, stays out of the pool.
     pub(in crate::gossip) is_yielding: bool,
+    /// Whether this agent is a server, whose data directory also has a Raft ID.
+    pub(in crate::gossip) is_server: bool,
 }
 
 /// The identifier that two conflicting agents share.
@@ -320,6 +322,7 @@ impl Membership {
             local,
             other,
             is_yielding,
+            is_server: self.local.tags.values.is_server(),
         }));
     }
 
