@@ -7,6 +7,8 @@
 //! | `format` | the format version of the data dir |
 //! | `cluster` | the cluster ID |
 //! | `peer-levels` | the command set version that each other server last reported |
+//! | `quorum-periods` | the periods in which the cluster had a leader |
+//! | `discard-replica` | exists while the log and the mirror are being deleted |
 //! | `watermark` | the last log position known to be durable |
 //! | `raft/` | the log |
 //! | `state/` | the mirror (the on-disk copy of the catalog) |

@@ -43,6 +43,8 @@ mod bootstrap;
 
 mod succession;
 
+mod quorum_record;
+
 mod peers;
 
 pub(in crate::raft) mod monitor;
@@ -92,6 +94,7 @@ use crate::raft::node::leader_request::RenewSessionRequest;
 use crate::raft::node::monitor::PeerMonitor;
 use crate::raft::node::peers::PeerChangeRequest;
 use crate::raft::node::progress::{ProgressSample, ProgressTracker, WriteCounters};
+use crate::raft::node::quorum_record::QuorumRecord;
 use crate::raft::node::shedding::LoadShedding;
 use crate::raft::node::snapshot::SnapshotReceiver;
 #[cfg(test)]
@@ -147,6 +150,7 @@ struct RaftNodeInner {
     contact: ContactTracker,
     stored_age: StoredAge,
     quorum_age: QuorumAge,
+    quorum_record: QuorumRecord,
     /// Wakes the failover task when the connection to the leader is lost.
     lost_leader: Arc<Notify>,
     /// Wakes the blocking queries, repeatedly, while this server is cut off from a quorum.

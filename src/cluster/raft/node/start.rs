@@ -32,6 +32,7 @@ use crate::raft::node::consensus::Consensus;
 use crate::raft::node::contact::ContactTracker;
 use crate::raft::node::monitor::PeerMonitor;
 use crate::raft::node::progress::WriteCounters;
+use crate::raft::node::quorum_record::QuorumRecord;
 use crate::raft::node::shedding::LoadShedding;
 use crate::raft::node::snapshot::SnapshotReceiver;
 use crate::raft::node::stored_age::StoredAge;
@@ -186,6 +187,7 @@ pub(in crate::raft) async fn start_with_storage(
     if running.initial_voters.iter().any(|voter| *voter != id) {
         stored_age.start((options.clock)());
     }
+    let quorum_record = data_path.as_deref().map(QuorumRecord::load).unwrap_or_default();
     let monitor = PeerMonitor::new(local_node.name.clone(), network.clone(), timing_min, data_path);
     let node = RaftNode {
         inner: Arc::new(RaftNodeInner {
@@ -198,6 +200,7 @@ pub(in crate::raft) async fn start_with_storage(
             contact: ContactTracker::new(Instant::now()),
             stored_age,
             quorum_age: QuorumAge::default(),
+            quorum_record,
             lost_leader: Arc::default(),
             cut_off: tokio::sync::Notify::new(),
             leadership: tokio::sync::watch::Sender::default(),

@@ -3,7 +3,6 @@
 //! The time of the last command would overstate the age in an idle cluster, so the server records its
 //! last contact with a leader in a file. The file is not synced: a lost write only adds to the age.
 
-use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,6 +16,7 @@ use tokio::time::sleep;
 
 use crate::raft::node::RaftNodeInner;
 use crate::raft::node::lease::VoterRole;
+use crate::raft::node::quorum_record::overwrite;
 
 /// The age of the stored catalog, which applies until the server has caught up with a leader.
 #[derive(Default)]
@@ -84,18 +84,12 @@ pub(super) async fn record_leader_contact(inner: Weak<RaftNodeInner>) {
         if inner.is_stopping() {
             return;
         }
+        inner.record_quorum().await;
         let Some(contact) = inner.contact_to_record() else { continue };
         drop(inner);
         // The writes of the log report a failing disk.
-        drop(spawn_blocking(move || overwrite(&path, contact)).await);
+        drop(spawn_blocking(move || overwrite(&path, &format!("{:020}\n", contact.0))).await);
     }
-}
-
-/// Writes in place, which a full disk also allows.
-fn overwrite(path: &Path, contact: Now) -> io::Result<()> {
-    let mut file =
-        fs_err::OpenOptions::new().create(true).write(true).truncate(false).open(path)?;
-    file.write_all(format!("{:020}\n", contact.0).as_bytes())
 }
 
 /// Holds the time in milliseconds since the Unix epoch.

@@ -2,7 +2,8 @@
 //!
 //! A server is superseded if a server of a successor reports the recovery over RPC, this process
 //! started after the recovery, and no peer reports a quorum that has lasted since before it. The
-//! last condition distinguishes a rehearsal from a loss. An unreachable peer may refute it later.
+//! last condition distinguishes a rehearsal from a loss. An unreachable peer may refute it later, and
+//! so may the [record](super::quorum_record) of any server that has restarted since.
 //!
 //! A superseded server exchanges only status reports with its peers, so it counts for no quorum.
 
@@ -111,7 +112,9 @@ impl RaftNode {
     async fn evaluate_successor(&self, successor: Successor) -> io::Result<()> {
         let inner = &self.inner;
         let recovery_age = (inner.clock)().since(successor.recovered_at);
-        if recovery_age < inner.quorum_age.get() {
+        if inner.quorum_record.had_lasting_leader_at(successor.recovered_at) {
+            self.update_lineage(|lineage| lineage.ignore_successor(successor.cluster)).await?;
+        } else if recovery_age < inner.quorum_age.get() {
             // The age outlasts a lost quorum briefly, so only a leader with a lease decides this.
             if inner.leader_contact_status().has_lease {
                 self.update_lineage(|lineage| lineage.ignore_successor(successor.cluster)).await?;
@@ -165,6 +168,15 @@ impl RaftNode {
 }
 
 impl RaftNodeInner {
+    pub(super) async fn record_quorum(&self) {
+        let contact = self.leader_contact_status();
+        if contact.has_leader && contact.last_contact < QUORUM_GAP_MAX {
+            let now = (self.clock)().before(contact.last_contact);
+            let age = self.quorum_age.get().saturating_sub(contact.last_contact);
+            self.quorum_record.record(now, age).await;
+        }
+    }
+
     pub(super) fn lineage(&self) -> &LineageStore {
         &self.network.cluster.lineage
     }
