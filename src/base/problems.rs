@@ -71,6 +71,8 @@ pub enum ProblemSource {
     /// This server's requests to another datacenter keep failing.
     DatacenterRequests,
     Backups,
+    /// A server has saved writes that the leader lacks.
+    DivergedState,
     /// A server cannot read its history of services.
     History,
     /// A server cannot save its audit log.
@@ -110,6 +112,7 @@ impl ProblemSource {
             Self::DataDir => "data_dir",
             Self::Datacenters | Self::DatacenterRequests => "datacenters",
             Self::Backups => "backups",
+            Self::DivergedState => "diverged_state",
             Self::Audit => "audit",
             Self::History => "history",
             Self::Connections => "connections",

@@ -78,6 +78,8 @@ mod recovery;
 
 mod undo_files;
 
+mod diverged_state;
+
 #[cfg(test)]
 mod fixture;
 

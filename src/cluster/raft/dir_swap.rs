@@ -51,6 +51,12 @@ pub(in crate::raft) fn move_dir_aside(path: &Path, to: &Path) -> io::Result<()> 
     }
 }
 
+/// Deletes a directory, and whatever an interrupted replacement of it has left. This is not atomic.
+pub(in crate::raft) fn remove_replaceable_dir(path: &Path) -> io::Result<()> {
+    recover_interrupted_swap(path)?;
+    remove_dir_if_exists(path)
+}
+
 /// Completes or rolls back a replacement that a crash interrupted. Must be called before the
 /// directory is opened.
 pub(in crate::raft) fn recover_interrupted_swap(path: &Path) -> io::Result<()> {

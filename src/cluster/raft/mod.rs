@@ -105,6 +105,7 @@ pub use self::data_dir::DataDir;
 pub use self::error::{CorruptionError, RaftNodeError};
 pub use self::lineage::record_recovery;
 pub use self::log::entry::EntryDecodeError;
+pub use self::node::divergence::SaveState;
 pub use self::node::{RaftNode, RaftOptions, start};
 pub use self::recovery::{
     LogPosition, LostEntries, LostEntry, RECOVERY_MARKER_FILE, StoppedServer,

@@ -75,6 +75,7 @@ use crate::cluster::pool::PoolHandle;
 use crate::cluster::pool_kind::PoolKind;
 use crate::cluster::rpc_handler::ServerRpcHandler;
 use crate::cluster::sockets::{ClusterSockets, SocketRebinder};
+use crate::diverged_state::DivergenceHandler;
 use crate::dns::DnsServer;
 use crate::enrolment::CertificateIssuer;
 use crate::external::ExternalAccess;
@@ -314,6 +315,9 @@ impl ClusterService {
             backend.raft().map(|_| catalog.proposer.cluster_status().peers).unwrap_or_default();
         group.spawn("release of the cluster", || refuse_old_cluster(pool, own_peers, main_loop));
         if let Some(raft) = backend.raft().cloned() {
+            let handler = DivergenceHandler::new(context, &raft);
+            let main_loop = requests.clone();
+            group.spawn("diverged state", || handler.run(main_loop));
             let pool = lan_pool.clone();
             let requests = requests.clone();
             group.spawn("copied server", || {

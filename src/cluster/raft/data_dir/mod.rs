@@ -18,6 +18,8 @@
 //!
 //! Only the owner can access these files, because stored values are often secrets.
 
+mod discard;
+
 use std::fs::DirBuilder;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::DirBuilderExt;

@@ -73,6 +73,13 @@ impl LogDatabase {
         })
     }
 
+    /// Durably stores a vote in a log that has no writer.
+    pub(in crate::raft) fn write_vote(&self, vote: &Vote) -> Result<(), fjall::Error> {
+        let mut batch = self.0.database.batch().durability(Some(PersistMode::SyncAll));
+        batch.insert(&self.0.meta, VOTE_KEY, meta::encode(vote));
+        batch.commit()
+    }
+
     /// Durably stores this server's Raft ID.
     pub(in crate::raft) fn write_node_id(&self, node_id: u64) -> Result<(), fjall::Error> {
         let mut batch = self.0.database.batch().durability(Some(PersistMode::SyncAll));

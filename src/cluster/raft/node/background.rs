@@ -72,7 +72,7 @@ impl RaftNode {
 
     /// Stops the old openraft instance and starts a new one from disk, discarding in-memory state
     /// that a panic may have left inconsistent.
-    async fn restart_consensus(&self) -> Result<(), RaftNodeError> {
+    pub(super) async fn restart_consensus(&self) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
         let path =
             inner.data_dir.lock().as_ref().map(DataDir::catalog_database_path).unwrap_or_default();

@@ -45,6 +45,8 @@ mod succession;
 
 mod quorum_record;
 
+pub(in crate::raft) mod divergence;
+
 mod peers;
 
 pub(in crate::raft) mod monitor;
@@ -151,6 +153,8 @@ struct RaftNodeInner {
     stored_age: StoredAge,
     quorum_age: QuorumAge,
     quorum_record: QuorumRecord,
+    /// Whether the leader's log contradicts the entries that this server has applied.
+    is_diverged: watch::Sender<bool>,
     /// Wakes the failover task when the connection to the leader is lost.
     lost_leader: Arc<Notify>,
     /// Wakes the blocking queries, repeatedly, while this server is cut off from a quorum.

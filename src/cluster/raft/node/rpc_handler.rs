@@ -145,6 +145,8 @@ impl RaftNode {
         let request = message.into_request().map_err(refused_error)?;
         let vote = request.vote;
         let committed = request.leader_commit;
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        self.ensure_log_agrees(&vote, entries.chain(request.prev_log_id).chain(committed))?;
         let result = raft.append_entries(request).await;
         record_append_entries_time(received.elapsed());
         let reply = AppendReply::from_result(&result.map_err(refused_error)?);
@@ -166,6 +168,7 @@ impl RaftNode {
             // The sender is no longer the leader.
             return Ok(SnapshotResponse::new(local_vote));
         }
+        self.ensure_log_agrees(&message.vote, message.last.into_iter())?;
         self.inner.contact.record_leader_contact(Instant::now(), &message.vote, None);
         let Some(received) = self.inner.snapshots.receive_chunk(&message)? else {
             return Ok(SnapshotResponse::new(local_vote));

@@ -126,6 +126,7 @@ pub(in crate::raft) fn open_storage(
     health: Arc<DiskHealth>,
     spawn_writer: impl FnOnce(OpenedLog, Arc<DiskHealth>) -> io::Result<LogStore>,
 ) -> Result<RaftStorage, RaftNodeError> {
+    data_dir.finish_discard()?;
     let path = data_dir.catalog_database_path();
     // Open the log database and the catalog database in parallel, because both are slow: creating
     // one takes dozens of syncs, and an existing one is read in full.
@@ -201,6 +202,7 @@ pub(in crate::raft) async fn start_with_storage(
             stored_age,
             quorum_age: QuorumAge::default(),
             quorum_record,
+            is_diverged: tokio::sync::watch::Sender::new(false),
             lost_leader: Arc::default(),
             cut_off: tokio::sync::Notify::new(),
             leadership: tokio::sync::watch::Sender::default(),
@@ -257,7 +259,9 @@ async fn initialize_and_publish_catalog(
     let raft = &running.raft;
     let voters = &running.initial_voters;
     let is_new = voters.is_empty();
-    if (is_new && !bootstrap) || voters.iter().any(|voter| voter != id) {
+    // A server that has discarded its log still has its vote, and belongs to a cluster.
+    let may_bootstrap = *bootstrap && running.log.vote().is_none();
+    if (is_new && !may_bootstrap) || voters.iter().any(|voter| voter != id) {
         node.inner.contact.schedule_catalog_publication(running, !is_new);
         return Ok(());
     }

@@ -1,0 +1,103 @@
+//! Replaces a replica that has applied entries which the leader lacks.
+//!
+//! Raft rules this out, but a restore of all servers from backups of different times does not: the
+//! older copies can elect a leader. openraft would then skip the leader's entries up to the applied
+//! index, and this server would keep different data for good.
+//!
+//! A leader that has reused the same term and index for another entry is not detected.
+
+use std::io;
+
+use lictor_base::supervise::spawn_blocking;
+use lictor_state::catalog::View;
+use lictor_state::cluster::RpcError;
+use openraft::async_runtime::watch::WatchReceiver as _;
+
+use crate::raft::error::RaftNodeError;
+use crate::raft::node::RaftNode;
+use crate::raft::node::rpc_handler::refused_error;
+use crate::raft::types::{LogId, Vote};
+
+/// Writes a catalog to a file. It may block.
+pub type SaveState = Box<dyn FnOnce(&View) -> io::Result<()> + Send>;
+
+impl RaftNode {
+    /// Waits until a leader's log contradicts the entries that this server has applied. This server
+    /// accepts no entries until [`Self::replace_diverged_replica`] has finished.
+    pub async fn wait_for_divergence(&self) {
+        // `self` owns the sender, so the channel stays open.
+        let _ = self.inner.is_diverged.subscribe().wait_for(|it| *it).await;
+    }
+
+    /// Stops answering from the catalog, passes it to `save`, and starts again with an empty log, which
+    /// the leader then fills.
+    ///
+    /// # Errors
+    /// Returns an error if the catalog cannot be saved or the files cannot be replaced. The server must
+    /// then stop.
+    pub async fn replace_diverged_replica(&self, save: SaveState) -> Result<(), RaftNodeError> {
+        let inner = &self.inner;
+        let _guard = inner.restart_lock.lock().await;
+        let data_dir = inner.data_dir.lock().clone();
+        let data_dir = data_dir.ok_or_else(|| io::Error::other("this server has no data dir"))?;
+        let running = self.consensus();
+        running.stopped.cancel();
+        let _ = running.raft.shutdown().await;
+        running.wait_for_state_machine_exit().await;
+        inner.publisher.publish_and_wake_all(View::not_ready());
+        let view = running.mirror_writer.latest_applied_state().view();
+        let vote = running.log.vote();
+        let id = inner.id;
+        let save_and_discard = move || {
+            save(&view)?;
+            data_dir.schedule_discard(id, vote)
+        };
+        spawn_blocking(save_and_discard).await.map_err(io::Error::other)??;
+        drop(running);
+        Box::pin(self.restart_consensus()).await?;
+        inner.is_diverged.send_replace(false);
+        Ok(())
+    }
+
+    /// Refuses a message of the leader with `vote` if one of the IDs in its log proves a divergence.
+    pub(super) fn ensure_log_agrees(
+        &self,
+        vote: &Vote,
+        mut leader_log: impl Iterator<Item = LogId>,
+    ) -> Result<(), RpcError> {
+        let consensus = self.inner.consensus.load();
+        let applied = consensus.metrics_rx.borrow_watched().last_applied;
+        // A deposed leader may lack committed entries. The vote is read last, so that it is at least
+        // that of the leader that committed `applied`.
+        if let Some(applied) = applied
+            && leader_log.any(|id| contradicts(id, applied))
+            && consensus.log.vote().is_none_or(|own| own <= *vote)
+        {
+            self.inner.is_diverged.send_replace(true);
+        }
+        if *self.inner.is_diverged.borrow() {
+            return Err(refused_error("this server is replacing data that the leader lacks"));
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether no log can contain both entries. Leaders never decrease along a log.
+fn contradicts(one: LogId, other: LogId) -> bool {
+    (one.index <= other.index && one.leader_id > other.leader_id)
+        || (one.index >= other.index && one.leader_id < other.leader_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::LeaderId;
+
+    #[test]
+    fn entries_contradict_unless_term_and_index_rise_together() {
+        let id = |term, index| LogId { leader_id: LeaderId { term, node_id: 1 }, index };
+        let by_term =
+            [4, 5, 6].map(|term| [9, 10, 11].map(|index| contradicts(id(term, index), id(5, 10))));
+        assert_eq!(by_term, [[false, true, true], [false, false, false], [true, true, false]]);
+    }
+}
