@@ -79,6 +79,8 @@ mod start_over;
 
 mod problems;
 
+mod copies;
+
 mod formats;
 
 mod http_server;

@@ -6,8 +6,10 @@ use std::process::Command;
 
 use fs_err as fs;
 use lictor_base::fixture::scaled;
+use lictor_dns::responder::{QueryOptions, build_query};
 use serde_json::{Value, json};
 
+use crate::dns::query_udp;
 use crate::harness::{TestAgent, wait_until};
 
 #[test]
@@ -95,6 +97,38 @@ fn status_shows_what_the_token_may_read_and_names_the_rest() {
         r#"node "db1" { policy = "read" } service_prefix "" { policy = "read" } operator = "read""#;
     let headline = "OK: no problems; not checked: nodes without node:read";
     wait_for_status(&server, &create_token("owner", rules), 0, headline);
+}
+
+#[test]
+fn dns_token_that_can_read_nothing_is_critical_while_clients_are_denied() {
+    let acl =
+        r#"acl { enabled = true default_policy = "deny" tokens { initial_management = "root" } }"#;
+    let server = TestAgent::dev().args(["-hcl", acl]).start();
+    let put = |path: &str, body: Value| {
+        server.http_ok("PUT", &format!("/v1/{path}?token=root"), &body.to_string())
+    };
+    let run = |arguments: &[&str]| {
+        build_command(&server, "root").args(arguments).output().unwrap().status.code()
+    };
+    wait_for_status(&server, "root", 0, "OK: no problems");
+    for name in ["web", "unused"] {
+        put(
+            "catalog/register",
+            json!({"Node": "x", "Address": "192.0.2.1", "Service": {"Service": name}}),
+        );
+    }
+    let query = build_query("web.service.consul", "A", &QueryOptions::default(), 1).unwrap();
+    query_udp(server.dns, &query).unwrap();
+    let output = wait_for_status(&server, "root", 2, "CRITICAL: DNS queries on n1 critical");
+    assert!(output.contains("can read no service"), "{output}");
+    assert_eq!(["web", "unused"].map(|name| run(&["status", "-check", name])), [Some(1), Some(0)]);
+
+    // The token still hides `web`, but now on purpose.
+    let rules = r#"node_prefix "" { policy = "read" } service "unused" { policy = "read" }"#;
+    put("acl/policy", json!({"Name": "dns", "Rules": rules}));
+    put("acl/token/00000000-0000-0000-0000-000000000002", json!({"Policies": [{"Name": "dns"}]}));
+    wait_for_status(&server, "root", 0, "OK: no problems");
+    assert_eq!(run(&["status", "-check", "web"]), Some(0));
 }
 
 #[test]

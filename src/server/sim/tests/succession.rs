@@ -108,6 +108,8 @@ async fn cluster_with_a_quorum_is_not_superseded_after_a_rolling_restart() {
 async fn peers_with_a_quorum_refute_a_successor() {
     let servers = start_cluster_with_isolated_rehearsal().await;
     servers.kill(1);
+    // Without its own record, the server depends on its peers.
+    fs_err::remove_file(servers.disk(1).unwrap().data_dir().join("quorum-periods")).unwrap();
     servers.reconnect(1, 4);
     start_apart_from(&servers, 1, &[2, 3]).await;
     wait_for_superseded(&servers, 1, true).await;
@@ -115,6 +117,21 @@ async fn peers_with_a_quorum_refute_a_successor() {
     (2..=3).for_each(|number| servers.reconnect(1, number));
     wait_for_superseded(&servers, 1, false).await;
     servers.wait_for_key(1, "meanwhile").await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn cluster_that_outlasted_a_rehearsal_is_not_superseded_after_a_cold_start() {
+    let servers = start_cluster_with_isolated_rehearsal().await;
+    (1..=3).for_each(|number| servers.kill(number));
+    (1..=3).for_each(|number| servers.reconnect(4, number));
+    for number in 1..=3 {
+        restart(&servers, number).await;
+    }
+    restart(&servers, 4).await;
+    servers.set_key(1, "rebooted").await.unwrap();
+    assert_excluded_and_reported(&servers, servers.wait_for_leader().await, "n4", 3).await;
+    assert!(servers.server(4).unwrap().agent.role().problem().is_some());
 }
 
 /// The gossip tags are the same as after a recovery, but no server confirms one.

@@ -62,6 +62,22 @@ async fn reports_on_a_service_show_the_change_of_an_agent_without_a_server() {
     assert!(explanation.contains("unconfirmed: by its stored status"), "{explanation}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn agent_reports_stale_answers_after_half_a_minute_and_only_while_they_last() {
+    let cluster = TestCluster::start(1, Protection::None).await;
+    let own = cluster.agent(1).agent.problems().own.clone();
+    let [agent, server] = [cluster.agents.ip(1), cluster.servers.ip(1)];
+    cluster.run("wait 10").await;
+    cluster.servers.net.cut_link(server, agent);
+    for (seconds, count) in [(28, 0), (12, 1)] {
+        cluster.run(&format!("wait {seconds}")).await;
+        assert_eq!(own.of_source(ProblemSource::Age).len(), count);
+    }
+    cluster.servers.net.restore_link(server, agent);
+    cluster.run("wait 10").await;
+    assert_eq!(own.of_source(ProblemSource::Age), []);
+}
+
 async fn read(cluster: &TestCluster, path: &str) -> Value {
     cluster.server().send(&format!("GET /v1/{path}"), &Value::Null).await.unwrap().json()
 }
