@@ -24,7 +24,8 @@ impl CommandLevel {
     pub const REVOCATIONS: Self = Self(12);
     /// Adds the choice between ending a maintenance and a hold, and the source of a restore.
     pub const SAFEGUARDS: Self = Self(13);
-    /// Creates a failover record with the first registration that has `failback = false`.
+    /// Creates a failover record with the first registration that has `failback = false`, and lets a
+    /// standby that serves keep serving while a failed primary gets time to return.
     pub const FAILOVER_RECORDS: Self = Self(14);
     /// The highest level that this build supports.
     pub const CURRENT: Self = Self::FAILOVER_RECORDS;
@@ -46,10 +47,11 @@ impl Command {
     /// Returns the level for this command's log entry if all servers support it. An entry with a
     /// lower level selects the older rules in [`replay`](crate::catalog::apply::replay).
     #[must_use]
-    pub fn preferred_level(&self) -> CommandLevel {
+    pub fn preferred_level(&self, catalog: &Catalog) -> CommandLevel {
         let mut services = self.registrations().filter_map(|it| it.service.as_ref());
-        if services.any(|service| !service.failback.0) {
-            CommandLevel::FAILOVER_RECORDS
+        let can_cause_failover = self.can_change_services() && !catalog.failovers.is_empty();
+        if can_cause_failover || services.any(|service| !service.failback.0) {
+            self.required_level().max(CommandLevel::FAILOVER_RECORDS)
         } else {
             self.required_level()
         }
@@ -96,8 +98,8 @@ mod tests {
             (json!({"op": "acl_revocations_record"}), 12, 12),
         ] {
             let command: Command = serde_json::from_value(command).unwrap();
-            let levels = (command.required_level().0, command.preferred_level().0);
-            assert_eq!(levels, (required, preferred), "{command:?}");
+            let levels = (command.required_level(), command.preferred_level(&Catalog::default()));
+            assert_eq!(levels, (CommandLevel(required), CommandLevel(preferred)), "{command:?}");
         }
     }
 }

@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::spawn_blocking;
-use lictor_state::catalog::{Command, CommandLevel};
+use lictor_state::catalog::CommandLevel;
 use lictor_state::cluster::{PeerReport, ProposeError, RpcError, RpcMethod};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use parking_lot::Mutex;
@@ -137,17 +137,13 @@ impl PeerMonitor {
         others.map_or(local, |others| local.max(others))
     }
 
-    /// Returns the level for the log entry of a new command.
-    pub(super) async fn select_level(
+    /// Returns whether no server is known to lack `level`.
+    pub(super) async fn is_supported_by_all(
         &self,
         consensus: &ArcSwap<Consensus>,
-        command: &Command,
-    ) -> CommandLevel {
-        let preferred = command.preferred_level();
-        match self.find_server_below(consensus, preferred).await {
-            None => preferred,
-            Some(_) => command.required_level(),
-        }
+        level: CommandLevel,
+    ) -> bool {
+        self.find_server_below(consensus, level).await.is_none()
     }
 
     /// Keeps a command out of the log if a server would stop at it.

@@ -142,7 +142,10 @@ impl RaftNode {
             accessor: author.caller.and_then(|it| self.inner.tokens.token_accessor(&(&it).into())),
             description: String::new(),
         });
-        let level = self.inner.monitor.select_level(&self.inner.consensus, &command).await;
+        let mut level = command.preferred_level(&self.inner.publisher.load());
+        if !self.inner.monitor.is_supported_by_all(&self.inner.consensus, level).await {
+            level = command.required_level();
+        }
         let encoded = EncodedCommand::new(command, level, by, (self.inner.clock)())?;
         // Resolve the default token here, because the leader's may differ.
         let secret = self.inner.tokens.token_secret_for_principal(principal);

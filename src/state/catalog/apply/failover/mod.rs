@@ -34,6 +34,17 @@ pub(super) fn review_changed_services(
     level: CommandLevel,
     changes: &mut Changes,
 ) {
+    let names = list_changed_services(catalog, changes);
+    if replay::has_old_failover_rules(catalog, level) {
+        for name in &names {
+            replay::hold_failed_primaries(catalog, revision, name, changes);
+        }
+    } else {
+        review_services(catalog, revision, &names, level, changes);
+    }
+}
+
+fn list_changed_services(catalog: &Catalog, changes: &Changes) -> BTreeSet<ServiceName> {
     let services = changes.rows.iter().filter_map(|row| match row {
         RowKey::Service(node, id) => {
             let service = catalog.nodes.get(node)?.services.get(id)?;
@@ -45,18 +56,22 @@ pub(super) fn review_changed_services(
         }
         _ => None,
     });
-    let names: BTreeSet<_> = services.collect();
-    if replay::has_old_failover_rules(catalog, level) {
-        for name in &names {
-            replay::hold_failed_primaries(catalog, revision, name, changes);
-        }
-        return;
-    }
+    services.collect()
+}
+
+fn review_services(
+    catalog: &mut Catalog,
+    revision: Revision,
+    names: &BTreeSet<ServiceName>,
+    level: CommandLevel,
+    changes: &mut Changes,
+) {
     if !names.is_empty() {
         replay::migrate_failovers(catalog, revision, changes);
     }
-    for name in &names {
-        let record = review::review_service(catalog, name, load(catalog, name).unwrap_or_default());
+    for name in names {
+        let record = load(catalog, name).unwrap_or_default();
+        let record = review::review_service(catalog, name, record, level);
         store(catalog, revision, name, record, changes);
     }
 }
@@ -117,7 +132,8 @@ fn leave(
         let Some(mut record) = load(catalog, name) else { continue };
         record.await_return(node, catalog.tables.clock);
         // Review before storing, so that no standby gets a check if another primary still serves.
-        store(catalog, revision, name, review::review_service(catalog, name, record), changes);
+        let record = review::review_service(catalog, name, record, PRELIMINARY_REVIEW_LEVEL);
+        store(catalog, revision, name, record, changes);
     }
     reply
 }
@@ -181,7 +197,8 @@ pub(super) fn merge_after_restore(catalog: &mut Catalog, revision: Revision, liv
         };
         store(catalog, revision, name, Some(record), changes);
     }
-    review_changed_services(catalog, revision, CommandLevel::CURRENT, changes);
+    let names = list_changed_services(catalog, changes);
+    review_services(catalog, revision, &names, PRELIMINARY_REVIEW_LEVEL, changes);
 }
 
 /// A record is valid only with its priorities, because an old primary is rebuilt as a standby.
@@ -222,6 +239,10 @@ pub(super) fn store(
         changes,
     );
 }
+
+/// The level of a review within a command, which must have the same result on every server. The review
+/// that follows each command applies the level of its log entry.
+const PRELIMINARY_REVIEW_LEVEL: CommandLevel = CommandLevel::FLOOR;
 
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,8 @@ use lictor_base::model::name::ServiceName;
 use lictor_base::model::number::Priority;
 use lictor_base::model::time::Now;
 
+use crate::catalog::CommandLevel;
+use crate::catalog::apply::replay;
 use crate::catalog::failover::{FailoverRecord, Grace, InstanceKey, ServingInstance, Takeover};
 use crate::catalog::state::{Catalog, Instance};
 
@@ -22,9 +24,10 @@ pub(super) fn review_service(
     catalog: &Catalog,
     name: &ServiceName,
     record: FailoverRecord,
+    level: CommandLevel,
 ) -> Option<FailoverRecord> {
     let now = catalog.tables.clock;
-    let mut review = ServiceReview { catalog, name, now, record };
+    let mut review = ServiceReview { catalog, name, now, level, record };
     review.update_startup_deadlines();
     review.decide();
     let mut record = review.record;
@@ -41,6 +44,8 @@ struct ServiceReview<'a> {
     catalog: &'a Catalog,
     name: &'a ServiceName,
     now: Now,
+    /// The level of the log entry that causes the review.
+    level: CommandLevel,
     record: FailoverRecord,
 }
 
@@ -110,11 +115,13 @@ impl<'a> ServiceReview<'a> {
             self.record.grace = Some(Grace::Outage);
         }
         if let Some((priority, until)) = primary.zip(self.grace_end()) {
-            // A standby that serves keeps serving. Old logs have no graces, and must replay unchanged.
-            let has_grace =
-                failed.keys().any(|key| self.find(key).and_then(Instance::grace_end).is_some());
-            let serving = self.record.serving.values().map(|it| it.priority);
-            let priority = if has_grace { serving.fold(priority, Ord::max) } else { priority };
+            let failed = failed.keys().filter_map(|key| self.find(key));
+            let priority = if replay::serving_standby_must_wait(self.level, failed) {
+                priority
+            } else {
+                // A standby that serves keeps serving.
+                self.record.serving.values().map(|it| it.priority).fold(priority, Ord::max)
+            };
             self.record.grace = Some(Grace::Waiting { until, priority });
             return;
         }

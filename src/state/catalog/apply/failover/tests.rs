@@ -91,6 +91,11 @@ fn standby_waits_for_a_serving_primary_whose_check_has_a_grace() {
 }
 
 #[test]
+fn standby_that_serves_keeps_serving_while_a_drained_primary_gets_time_to_return() {
+    check("up c3; start a1 => a1; boot a1 => a1; down a1 => a1 c3; wait 20 => a1 c3");
+}
+
+#[test]
 fn standby_serves_while_a_drained_primary_starts() {
     let check_start = |rest| check(&format!("start a1 => a1; starting a1 => a1; end a1; {rest}"));
     check_start("wait 27; up a1; down a1 => a1");

@@ -7,6 +7,7 @@
 //! | entry | old effect |
 //! |---|---|
 //! | any below [`CommandLevel::FAILOVER_RECORDS`], while no failover record exists | a hold is a maintenance record (`failover.rs`) |
+//! | any below [`CommandLevel::FAILOVER_RECORDS`] | a standby that serves leaves DNS while a failed primary gets time to return |
 //! | a restore without `keeps_check_history` or `keeps_check_settings` | the checks lose those fields |
 //! | the op [`SKIPPED_OP`] | none |
 //!
@@ -19,11 +20,21 @@ use lictor_base::model::check::Check;
 
 pub(super) use self::failover::{hold_failed_primaries, migrate_failovers};
 use crate::catalog::command::CommitRestore;
+use crate::catalog::state::Instance;
 use crate::catalog::{Catalog, CommandLevel};
 
 /// Returns whether the failovers that an entry of this level causes follow the rules of 0.10.0.
 pub(super) fn has_old_failover_rules(catalog: &Catalog, level: CommandLevel) -> bool {
     level < CommandLevel::FAILOVER_RECORDS && catalog.failovers.is_empty()
+}
+
+/// Returns whether an entry of this level also holds back the standbys that already serve, while the
+/// `failed` instances get time to return.
+pub(super) fn serving_standby_must_wait<'a>(
+    level: CommandLevel,
+    mut failed: impl Iterator<Item = &'a Instance>,
+) -> bool {
+    level < CommandLevel::FAILOVER_RECORDS && failed.all(|it| it.grace_end().is_none())
 }
 
 /// Returns `check` without the fields that the servers could not store at the time of `restore`.

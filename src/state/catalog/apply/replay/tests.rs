@@ -1,5 +1,6 @@
 use crate::catalog::apply::maintenance::tests::check_at_level;
-use crate::catalog::{Catalog, CommandLevel};
+use crate::catalog::command::FailoverAction;
+use crate::catalog::{Catalog, Command, CommandLevel};
 
 /// Runs steps as log entries of the previous release.
 #[track_caller]
@@ -59,4 +60,16 @@ fn primary_is_not_held_without_a_takeover() {
     check("up b2; down a1; down a1; up a1");
     check("up a1; up b1; up c2; down a1; up a1; remove a1; up a1");
     check("up a1; up b2; start a1 => a1; end a1");
+}
+
+#[test]
+fn serving_standby_waits_for_a_drained_primary_only_below_the_current_level() {
+    check("up a1; up b2; migrate; start a1 => a1; boot a1 => a1; down a1 => a1 b2");
+}
+
+#[test]
+fn commands_prefer_the_current_level_once_a_failover_record_exists() {
+    let command = Command::from(FailoverAction::MarkUnconfirmed);
+    assert_eq!(command.preferred_level(&check("up a1")), CommandLevel::FLOOR);
+    assert_eq!(command.preferred_level(&check("up a1; migrate")), CommandLevel::FAILOVER_RECORDS);
 }
