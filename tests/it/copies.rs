@@ -39,6 +39,21 @@ fn replica_with_writes_that_the_leader_lacks_saves_them_and_takes_the_leaders_st
 }
 
 #[test]
+fn replica_notices_a_leader_that_has_won_the_same_term_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let leader = TestAgent::server(&dir.path().join("n1")).start();
+    let replica = start_replica(&leader, dir.path());
+    copy_data_dir(&leader, &dir.path().join("n1"), &dir.path().join("backup"));
+    leader.kill();
+    for (data_dir, key) in [("n1", "lost"), ("backup", "later")] {
+        let leader = TestAgent::server(&dir.path().join(data_dir)).start();
+        leader.http_ok("PUT", &format!("/v1/kv/{key}"), "");
+        wait_for_keys(&replica, &format!(r#"["early","{key}"]"#));
+        leader.kill();
+    }
+}
+
+#[test]
 fn renamed_copy_of_a_running_server_exits_and_leaves_the_original_in_the_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let leader = TestAgent::server(&dir.path().join("n1")).start();

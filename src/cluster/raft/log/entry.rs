@@ -60,11 +60,7 @@ pub(in crate::raft) fn encode(entry: &Entry) -> Bytes {
         EntryPayload::Membership(membership) => StoredPayload::Membership(membership.clone()),
     };
     let LogId { leader_id: LeaderId { term, node_id: leader }, index } = entry.log_id;
-    let at = match &entry.payload {
-        EntryPayload::Normal(encoded) => encoded.timestamp(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => Now::default(),
-    };
-    let row = StoredEntry { index, term, leader, at, payload };
+    let row = StoredEntry { index, term, leader, at: proposal_time(entry), payload };
     let body = if let StoredPayload::Command(command) = &row.payload { command.len() } else { 0 };
     let mut bytes = Vec::with_capacity(ENVELOPE_BYTES + body);
     bytes.extend([0, 0, 0, 0, FORMAT_VERSION]);
@@ -77,6 +73,14 @@ pub(in crate::raft) fn encode(entry: &Entry) -> Bytes {
         *checksum = crc32fast::hash(rest).to_le_bytes();
     }
     Bytes::from(bytes)
+}
+
+/// Returns the time at which a command was proposed, and zero for any other entry.
+pub(in crate::raft) fn proposal_time(entry: &Entry) -> Now {
+    match &entry.payload {
+        EntryPayload::Normal(encoded) => encoded.timestamp(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => Now::default(),
+    }
 }
 
 /// Decodes the entry stored at `index`.

@@ -196,6 +196,12 @@ impl LogStore {
         Ok(None)
     }
 
+    /// Returns the time at which the entry `id` was proposed, or `None` if the log does not hold it.
+    pub(in crate::raft) async fn read_proposal_time(&self, id: LogId) -> Option<Now> {
+        let entries = self.read_entries(to_index_range(&(id.index..=id.index)), usize::MAX).await;
+        entries.ok()?.first().filter(|entry| entry.log_id == id).map(entry::proposal_time)
+    }
+
     /// Queues a job for the log thread and waits until it is durable.
     async fn submit_job_and_wait(
         &self,

@@ -5,6 +5,7 @@
 //! including the checksum.
 
 use bytes::Bytes;
+use lictor_base::model::time::Now;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -50,6 +51,10 @@ pub(in crate::raft) enum VoteReply {
 pub(in crate::raft) struct AppendMessage {
     vote: Vote,
     previous: Option<LogId>,
+    /// The time at which `previous` was proposed, which distinguishes it from an entry that had the
+    /// same ID before the servers returned from backups. Heartbeats omit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(in crate::raft) previous_time: Option<Now>,
     /// Consecutive entries in their on-disk encoding.
     #[serde(default)]
     entries: Vec<Bytes>,
@@ -105,6 +110,7 @@ impl AppendMessage {
         Self {
             vote: request.vote,
             previous: request.prev_log_id,
+            previous_time: None,
             entries: request.entries.iter().map(entry::encode).collect(),
             committed: request.leader_commit,
         }
@@ -177,7 +183,6 @@ pub(in crate::raft) fn decode<T: DeserializeOwned>(
 #[cfg(test)]
 mod tests {
     use expect_test::{Expect, expect};
-    use lictor_base::model::time::Now;
     use lictor_state::catalog::Command;
     use openraft::EntryPayload;
     use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse};

@@ -31,6 +31,7 @@ use tokio::sync::watch;
 
 use crate::raft::cluster_id::ClusterIdStore;
 use crate::raft::config::RaftTiming;
+use crate::raft::log::LogStore;
 use crate::raft::network::coalesce::CommitCoalescer;
 use crate::raft::network::message::{
     AppendMessage, AppendReply, RaftEnvelope, SnapshotChunk, VoteMessage, VoteReply, decode, encode,
@@ -60,6 +61,8 @@ pub(in crate::raft) struct PeerNetwork {
     pub(in crate::raft) transfers: Arc<SnapshotTransfers>,
     pub(in crate::raft) coalescer: CommitCoalescer,
     announced_commit_index: Arc<AtomicU64>,
+    /// This server's log. Only the client of an openraft instance has it.
+    log: Option<LogStore>,
 }
 
 impl PeerNetwork {
@@ -80,12 +83,13 @@ impl PeerNetwork {
             transfers: Arc::default(),
             coalescer: CommitCoalescer::default(),
             announced_commit_index: Arc::default(),
+            log: None,
         }
     }
 
     /// Returns this RPC client for a new openraft instance.
-    pub(in crate::raft) fn for_new_instance(self, timing: RaftTiming) -> Self {
-        Self { timing, metrics: Arc::default(), ..self }
+    pub(in crate::raft) fn for_new_instance(self, timing: RaftTiming, log: LogStore) -> Self {
+        Self { timing, metrics: Arc::default(), log: Some(log), ..self }
     }
 
     /// Returns an RPC client whose calls carry no cluster ID, so that any cluster accepts them.
@@ -198,7 +202,14 @@ impl RaftNetworkV2<TypeConfig> for PeerConnection {
             return Err(RPCError::Unreachable(Unreachable::from_string(message)));
         }
         self.network.announced_commit_index.fetch_max(committed, Ordering::Release);
-        let message = AppendMessage::from_request(&request);
+        let mut message = AppendMessage::from_request(&request);
+        // A heartbeat must not wait for the disk.
+        if self.append_call.0 == RpcMethod::Append
+            && let Some(log) = &self.network.log
+            && let Some(previous) = request.prev_log_id
+        {
+            message.previous_time = log.read_proposal_time(previous).await;
+        }
         let reply = self.network.call(self.target, self.append_call, message).await;
         let reply: AppendReply = reply.map_err(|error| to_rpc_error(&error))?;
         if matches!(reply, AppendReply::Conflict) {

@@ -67,7 +67,7 @@ impl Consensus {
         let voters: Vec<u64> =
             membership.map_err(consensus_error)?.effective().membership().voter_ids().collect();
         let config = Arc::new(openraft_config(timing).map_err(consensus_error)?);
-        let network = network.for_new_instance(timing);
+        let network = network.for_new_instance(timing, log.clone());
         let network_metrics = Arc::clone(&network.metrics);
         let is_removed = Arc::clone(&network.is_removed);
         let transfers = Arc::clone(&network.transfers);

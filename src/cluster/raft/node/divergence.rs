@@ -4,19 +4,23 @@
 //! older copies can elect a leader. openraft would then skip the leader's entries up to the applied
 //! index, and this server would keep different data for good.
 //!
-//! A leader that has reused the same term and index for another entry is not detected.
+//! The IDs of the leader's entries usually reveal this. If the same server has won the same term
+//! again, the IDs agree, and only the times at which the entries were proposed differ.
 
 use std::io;
 
+use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
 use lictor_state::catalog::View;
 use lictor_state::cluster::RpcError;
 use openraft::async_runtime::watch::WatchReceiver as _;
+use openraft::raft::AppendEntriesRequest;
 
 use crate::raft::error::RaftNodeError;
+use crate::raft::log::entry::proposal_time;
 use crate::raft::node::RaftNode;
 use crate::raft::node::rpc_handler::refused_error;
-use crate::raft::types::{LogId, Vote};
+use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 
 /// Writes a catalog to a file. It may block.
 pub type SaveState = Box<dyn FnOnce(&View) -> io::Result<()> + Send>;
@@ -59,6 +63,24 @@ impl RaftNode {
         Ok(())
     }
 
+    /// Records a divergence if an entry of the leader differs from the local entry with the same ID.
+    pub(super) async fn detect_reused_log_ids(
+        &self,
+        request: &AppendEntriesRequest<TypeConfig>,
+        previous_time: Option<Now>,
+    ) {
+        let log = self.consensus().log.clone();
+        let entries = request.entries.iter().map(id_and_time);
+        let leader_log = request.prev_log_id.zip(previous_time).into_iter().chain(entries);
+        for (id, time) in leader_log {
+            let Some(local_time) = log.read_proposal_time(id).await else { return };
+            if local_time != time && log.vote().is_none_or(|own| own <= request.vote) {
+                self.inner.is_diverged.send_replace(true);
+                return;
+            }
+        }
+    }
+
     /// Refuses a message of the leader with `vote` if one of the IDs in its log proves a divergence.
     pub(super) fn ensure_log_agrees(
         &self,
@@ -80,6 +102,10 @@ impl RaftNode {
         }
         Ok(())
     }
+}
+
+fn id_and_time(entry: &Entry) -> (LogId, Now) {
+    (entry.log_id, proposal_time(entry))
 }
 
 /// Returns whether no log can contain both entries. Leaders never decrease along a log.

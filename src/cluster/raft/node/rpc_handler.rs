@@ -142,7 +142,9 @@ impl RaftNode {
     /// Handles appended entries or a heartbeat, and records the contact with the leader.
     async fn handle_append(&self, raft: &Raft, message: AppendMessage) -> Result<Bytes, RpcError> {
         let received = Instant::now();
+        let previous_time = message.previous_time;
         let request = message.into_request().map_err(refused_error)?;
+        self.detect_reused_log_ids(&request, previous_time).await;
         let vote = request.vote;
         let committed = request.leader_commit;
         let entries = request.entries.iter().map(|entry| entry.log_id);
