@@ -152,8 +152,7 @@ async fn newcomer_with_duplicate_node_id_stays_out() {
     log.expect_line(&format!(
         "ERROR the agent `a` at {older} has the same node id {id} as this agent at {newer}, \
              which stays out of the pool until the other agent is gone. To run both, start this \
-             agent with another node id: delete the file `node-id` in its data dir, or set \
-             `-node-id`"
+             agent with a name of its own (`-node`) and an empty data dir"
     ))
     .await;
     expect_members(&old, &[("a", MemberStatus::Alive)]).await;
