@@ -2,7 +2,8 @@
 //!
 //! Whenever a server has reported no problem for a minute since the last step, a write succeeds,
 //! every connected agent's DNS is right, and any one of three servers can stop. After the repair,
-//! every alarm ends. The site is idle between the steps, so no client's traffic reveals a fault.
+//! every alarm ends, and all replicas are equal. Beside a [copy](super::copies) of a machine, the site
+//! must work even with an alarm. The site is idle between the steps, so no client's traffic reveals a fault.
 //!
 //! A failing service does not count as a problem here, because it would excuse any other fault.
 
@@ -56,11 +57,15 @@ impl Simulation {
         }
         let trusted = find_server_that_says_ok(&hosts).await;
         if let Some(server) = &trusted {
-            let result = self.check_that_site_works(server, script.seed).await;
+            let result = self.check_that_site_works(server, script).await;
             result
                 .map_err(|error| format!("{} says OK for a minute, but {error}", server.name()))?;
+        } else if script.has_copy() {
+            let result = self.check_that_site_works(&hosts.running()[0], script).await;
+            result.map_err(|error| format!("beside the copy of a machine, {error}"))?;
         }
         sleep_until(hangs_until).await;
+        self.remove_copies();
         self.heal_all_faults(script).await?;
         for number in self.agents.numbers() {
             let agent = hosts.handle(HostId::Agent(number)).ok_or("an agent has exited")?;
@@ -72,16 +77,24 @@ impl Simulation {
             registered.await.map_err(|_elapsed| format!("a{number} accepts no registration"))?;
         }
         await_end_of_alarms(&hosts).await?;
+        self.await_equal_replicas().await?;
         Ok(trusted.is_some())
     }
 
-    async fn check_that_site_works(&self, server: &AgentHandle, seed: u64) -> Result<(), String> {
+    async fn check_that_site_works(
+        &self,
+        server: &AgentHandle,
+        script: &SimScript,
+    ) -> Result<(), String> {
         let hosts = self.hosts();
         if let Some(error) = find_wrong_answer(&hosts, server).await {
             return Err(error);
         }
         if !write_within(server, WRITE_TIME_MAX).await {
             return Err("no write succeeds".to_owned());
+        }
+        if script.has_copy() {
+            self.check_addresses_of_originals().await?;
         }
         let peers = server.agent.raft().unwrap().cluster_status().peers;
         let voters: Vec<_> =
@@ -92,7 +105,7 @@ impl Simulation {
         let mut voters: Vec<_> = (self.all_hosts().into_iter())
             .filter(|host| voters.contains(&hosts.ip(*host)))
             .collect();
-        Rng::with_seed(seed).shuffle(&mut voters);
+        Rng::with_seed(script.seed).shuffle(&mut voters);
         let [stopped, survivor, _] = voters[..] else {
             return Err("a voter is unknown".to_owned());
         };
@@ -141,7 +154,10 @@ async fn register(agent: &AgentHandle, token: &str, number: u8, release: u64) ->
 
 fn instance(number: u8, release: u64) -> Value {
     let address = format!("10.9.{number}.{release}");
-    json!({"Name": SERVICE, "Address": address, "Check": {"TTL": "1h", "Status": "passing"}})
+    // The metadata makes each change of the instance too large for one packet.
+    let meta = BTreeMap::from(["a", "b", "c", "d"].map(|key| (key, key.repeat(500))));
+    let check = json!({"TTL": "1h", "Status": "passing"});
+    json!({"Name": SERVICE, "Address": address, "Meta": meta, "Check": check})
 }
 
 fn token(prefix: &str, number: u8) -> String {

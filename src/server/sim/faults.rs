@@ -38,6 +38,7 @@ impl Simulation {
             ScriptAction::Delay(time) => self.servers.net.set_delay_max(*time),
             ScriptAction::SaveSnapshot => self.ask_operator(OperatorRequest::SaveSnapshot),
             ScriptAction::RestoreSnapshot => self.ask_operator(OperatorRequest::RestoreSnapshot),
+            ScriptAction::Import => self.ask_operator(OperatorRequest::Import),
             ScriptAction::RotateKey => self.ask_operator(OperatorRequest::RotateKey),
             ScriptAction::ExpectRelayedWrites(time) => self.start_relayed_writes(*time),
             ScriptAction::ExpectWrite(_) => {}
@@ -61,6 +62,12 @@ impl Simulation {
             }
             (NodeAction::Lag(time), _) => self.servers.net.set_lag(hosts.ip(host), time),
             (NodeAction::Lossy, _) => self.servers.net.make_lossy(hosts.ip(host)),
+            (NodeAction::Narrow, _) => self.servers.net.make_narrow(hosts.ip(host)),
+            (NodeAction::DropLargePackets, _) => {
+                self.servers.net.drop_large_packets(hosts.ip(host))
+            }
+            (NodeAction::Clone, Some(process)) => self.start_clone(host, &process.machine),
+            (NodeAction::Rehearse, Some(process)) => self.start_rehearsal(host, &process.machine),
             (NodeAction::Move, _) => {
                 hosts.kill(host);
                 hosts.assign_new_ip(host);
@@ -80,6 +87,8 @@ impl Simulation {
             (
                 NodeAction::Stop
                 | NodeAction::Interrupt
+                | NodeAction::Clone
+                | NodeAction::Rehearse
                 | NodeAction::Pause(_)
                 | NodeAction::SkewClock(_)
                 | NodeAction::RewindClock(_),
@@ -110,6 +119,10 @@ impl Simulation {
         match (node_action, self.servers.disk(number)) {
             (NodeAction::StartEmpty, _) => {
                 self.servers.configure_replacement_servers(number..=number, self.agents.ip(1));
+                self.start(HostId::Server(number));
+            }
+            (NodeAction::StartReplica, _) => {
+                self.servers.configure_read_replica(number);
                 self.start(HostId::Server(number));
             }
             (NodeAction::CopyDisk, _) => self.servers.copy_disk(number),
@@ -176,7 +189,7 @@ impl Simulation {
         }
     }
 
-    fn all_addresses(&self) -> Vec<IpAddr> {
+    pub(super) fn all_addresses(&self) -> Vec<IpAddr> {
         self.all_hosts().into_iter().map(|host| self.hosts().ip(host)).collect()
     }
 

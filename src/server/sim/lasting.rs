@@ -27,9 +27,9 @@ pub(super) fn generate_unrepaired_script(seed: u64, number: u64) -> SimScript {
     };
     let mut builder = LastingBuilder { script, rng, at: Duration::ZERO };
     let number = usize::try_from(number).unwrap();
-    let kinds = FAULTS.len() + ROLLBACKS.len();
-    FAULTS.iter().chain(ROLLBACKS).nth(number % kinds).unwrap()(&mut builder);
-    if !builder.script.has_rollback() && builder.rng.u8(..3) == 0 {
+    let kinds = FAULTS.len() + COPIES.len();
+    FAULTS.iter().chain(COPIES).nth(number % kinds).unwrap()(&mut builder);
+    if number % kinds < FAULTS.len() && builder.rng.u8(..3) == 0 {
         builder.rng.choice(FAULTS).unwrap()(&mut builder);
     }
     // An agent that cannot store a change raises its own alarm, which would hide that the servers
@@ -58,11 +58,19 @@ const FAULTS: &[fn(&mut LastingBuilder)] = &[
     LastingBuilder::restore_snapshot,
     LastingBuilder::rename_server,
     LastingBuilder::prune_agent,
+    LastingBuilder::import_over_narrow_link,
+    LastingBuilder::drop_large_packets,
+    LastingBuilder::cut_off_read_replica,
 ];
 
-/// A rollback breaks Raft's assumptions, so no other fault accompanies it.
-const ROLLBACKS: &[fn(&mut LastingBuilder)] =
-    &[LastingBuilder::roll_back_follower, LastingBuilder::roll_back_all_servers];
+/// A copy of a machine or of its disk breaks Raft's assumptions, so no other fault accompanies it.
+const COPIES: &[fn(&mut LastingBuilder)] = &[
+    LastingBuilder::roll_back_follower,
+    LastingBuilder::roll_back_all_servers,
+    LastingBuilder::roll_back_majority,
+    LastingBuilder::clone_machine,
+    LastingBuilder::rehearse_recovery,
+];
 
 impl LastingBuilder {
     fn revoke_token(&mut self) {
@@ -79,7 +87,7 @@ impl LastingBuilder {
     fn block_ports(&mut self) {
         let rules = [FirewallRule::DropRpc, FirewallRule::DropGossip, FirewallRule::Reject];
         let rule = self.rng.choice(rules).unwrap();
-        let one = if self.rng.bool() { self.random_agent() } else { self.random_server() };
+        let one = self.random_host();
         let other = if self.rng.bool() { NodeSelector::All } else { self.random_server() };
         self.add(ScriptAction::Firewall(rule, [vec![one], vec![other]]));
     }
@@ -113,6 +121,28 @@ impl LastingBuilder {
         self.add_action(NodeAction::Prune, agent);
     }
 
+    fn import_over_narrow_link(&mut self) {
+        self.add_server_action(NodeAction::Narrow);
+        self.add(ScriptAction::Import);
+    }
+
+    fn drop_large_packets(&mut self) {
+        let host = self.random_host();
+        self.add_action(NodeAction::DropLargePackets, host);
+    }
+
+    fn cut_off_read_replica(&mut self) {
+        let replica = NodeSelector::Server(READ_REPLICA);
+        self.add_action(NodeAction::StartReplica, replica);
+        self.at += Duration::from_secs(10);
+        if self.rng.bool() {
+            let groups = [vec![replica], vec![NodeSelector::All]];
+            self.add(ScriptAction::Firewall(FirewallRule::DropRpc, groups));
+        } else {
+            self.add_action(NodeAction::DropLargePackets, replica);
+        }
+    }
+
     fn roll_back_follower(&mut self) {
         self.script.servers = 3;
         let server = self.random_server();
@@ -135,6 +165,39 @@ impl LastingBuilder {
         self.restart(NodeSelector::All, NodeAction::RollBackDisk);
         (0..3).for_each(|_| self.change_instances());
         self.add_action(NodeAction::Start, agent);
+    }
+
+    /// Two servers return from older backups than the third, and elect a leader before it starts.
+    fn roll_back_majority(&mut self) {
+        self.script.servers = 3;
+        let older = [1, 2].map(NodeSelector::Server);
+        for server in older {
+            self.restart(server, NodeAction::CopyDisk);
+            self.at += Duration::from_secs(3);
+        }
+        (0..3).for_each(|_| self.change_instances());
+        self.add_action(NodeAction::Kill, NodeSelector::All);
+        for server in older {
+            self.add_action(NodeAction::RollBackDisk, server);
+            self.add_action(NodeAction::Start, server);
+        }
+        self.at += Duration::from_secs(5);
+        self.add_action(NodeAction::Start, NodeSelector::Server(3));
+    }
+
+    fn clone_machine(&mut self) {
+        let host = self.random_host();
+        self.at += Duration::from_secs(5);
+        self.add_action(NodeAction::Clone, host);
+    }
+
+    fn rehearse_recovery(&mut self) {
+        self.at += Duration::from_secs(5);
+        self.add_server_action(NodeAction::Rehearse);
+        self.at += Duration::from_secs(30);
+        self.add_action(NodeAction::Kill, NodeSelector::All);
+        self.add_action(NodeAction::Start, NodeSelector::All);
+        self.add(ScriptAction::Heal);
     }
 
     fn restart(&mut self, host: NodeSelector, while_stopped: NodeAction) {
@@ -166,6 +229,10 @@ impl LastingBuilder {
         self.script.steps.push(ScriptStep { at: self.at, action });
     }
 
+    fn random_host(&mut self) -> NodeSelector {
+        if self.rng.bool() { self.random_agent() } else { self.random_server() }
+    }
+
     fn random_server(&mut self) -> NodeSelector {
         NodeSelector::Server(self.rng.u8(1..=self.script.servers))
     }
@@ -174,3 +241,6 @@ impl LastingBuilder {
         NodeSelector::Agent(self.rng.u8(1..=self.script.agents))
     }
 }
+
+/// No script has this many voters.
+const READ_REPLICA: u8 = 6;

@@ -21,6 +21,7 @@
 //! - [`node_health`]: no reachable node fails, and no dead one stays in DNS;
 //! - [`problems`]: the servers report exactly the problems that the agents have;
 //! - [`evidence`]: the site works whenever the servers report no problem;
+//! - [`copies`]: a copy of a machine does no harm, and replicas never differ;
 //! - [`convergence`]: full recovery within seconds of the last fault.
 
 mod network;
@@ -50,6 +51,8 @@ mod traffic;
 mod service_history;
 
 mod faults;
+
+mod copies;
 
 mod client;
 

@@ -17,6 +17,7 @@ pub(super) enum OperatorRequest {
     ForceLeave(HostId),
     Prune(HostId),
     RotateKey,
+    Import,
     /// Deletes the node from the catalog, with its services.
     Deregister(HostId),
     SaveSnapshot,
@@ -45,6 +46,10 @@ pub(super) async fn send_operator_requests(
             OperatorRequest::SaveSnapshot => ("GET /v1/snapshot".to_owned(), Vec::new()),
             OperatorRequest::RestoreSnapshot if snapshot.is_empty() => continue,
             OperatorRequest::RestoreSnapshot => ("PUT /v1/snapshot".to_owned(), snapshot.clone()),
+            OperatorRequest::Import => {
+                import_keys(&servers).await;
+                continue;
+            }
             OperatorRequest::RotateKey => {
                 rotate_gossip_key(&servers).await;
                 continue;
@@ -55,6 +60,13 @@ pub(super) async fn send_operator_requests(
         {
             snapshot = response.body;
         }
+    }
+}
+
+async fn import_keys(servers: &SimServers) {
+    let value = vec![b'x'; IMPORT_VALUE_BYTES];
+    for number in 0..IMPORT_KEYS {
+        send_to_leader(servers, &format!("PUT /v1/kv/import/{number}"), &value).await;
     }
 }
 
@@ -71,7 +83,11 @@ pub(super) async fn rotate_gossip_key(servers: &SimServers) -> Option<()> {
 }
 
 /// Returns `None` if no attempt succeeds.
-async fn send_to_leader(servers: &SimServers, line: &str, body: &[u8]) -> Option<HttpResponse> {
+pub(super) async fn send_to_leader(
+    servers: &SimServers,
+    line: &str,
+    body: &[u8],
+) -> Option<HttpResponse> {
     for _ in 0..ATTEMPTS_MAX {
         if let Some(leader) = current_leader(servers).and_then(|it| servers.server(it))
             && let Some(response) = leader.send_as(OPERATOR_TOKEN, line, body).await
@@ -86,6 +102,10 @@ async fn send_to_leader(servers: &SimServers, line: &str, body: &[u8]) -> Option
 
 /// The key that `rotate-key` installs.
 pub(super) const NEW_GOSSIP_KEY: &str = "ZmVkY2JhOTg3NjU0MzIxMA==";
+
+const IMPORT_KEYS: usize = 40;
+
+const IMPORT_VALUE_BYTES: usize = 100_000;
 
 const ATTEMPTS_MAX: u32 = 10;
 

@@ -98,6 +98,8 @@ pub(super) enum ScriptAction {
     /// `restore`: restores the latest snapshot. That undoes writes, so the run does not check for
     /// lost writes.
     RestoreSnapshot,
+    /// `import`: writes 4 MB of keys.
+    Import,
     /// `rotate-key`: replaces the gossip key of an `enrolled` cluster on the agents that are alive.
     RotateKey,
     /// `expect relayed-writes 2s`: writes through every client agent for this long, and asserts that
@@ -139,6 +141,13 @@ pub(super) enum NodeAction {
     /// `start-empty n11 n12 n13`: starts new servers that are configured to bootstrap a cluster, and
     /// to join only `a1`.
     StartEmpty,
+    /// `start-replica n6`: starts a new server as a read replica.
+    StartReplica,
+    /// `clone a1`: starts a [copy](super::copies) of the running machine at another address.
+    Clone,
+    /// `rehearse n1`: recovers a copy of the running server as a cluster of its own. It reaches no
+    /// other machine until the next `heal` or `split`.
+    Rehearse,
     /// Shuts down the node gracefully, without leaving the cluster.
     Stop,
     /// Like `stop`, but a client agent leaves the cluster.
@@ -151,6 +160,11 @@ pub(super) enum NodeAction {
     Lag(Duration),
     /// `lossy a1`: drops 30 % of the node's packets, until the next `heal` or `split`.
     Lossy,
+    /// `narrow n1`: limits each connection of the node to 256 kbit/s, until the next `heal` or `split`.
+    Narrow,
+    /// `drop-large a1`: drops the packets to the node that exceed 1,400 bytes, until the next `heal`
+    /// or `split`.
+    DropLargePackets,
     /// Restarts the node with a new IP address.
     Move,
     /// Gives the machine a new IP address, without a restart.
@@ -234,6 +248,10 @@ impl SimScript {
 
     pub(super) fn has_rollback(&self) -> bool {
         self.has_node_action(NodeAction::RollBackDisk)
+    }
+
+    pub(super) fn has_copy(&self) -> bool {
+        self.has_node_action(NodeAction::Clone) || self.has_node_action(NodeAction::Rehearse)
     }
 
     pub(super) fn has_node_action(&self, action: NodeAction) -> bool {

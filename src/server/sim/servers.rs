@@ -43,6 +43,7 @@ struct SimServersState {
     /// original cluster. Instead of the original servers, their `retry_join` lists only the host
     /// name `seed`.
     replacements: BTreeSet<u8>,
+    read_replicas: BTreeSet<u8>,
     /// Whether servers purge applied Raft log entries early, so that lagging servers receive
     /// snapshots.
     purges_logs_early: bool,
@@ -92,6 +93,7 @@ impl SimServers {
         let state = SimServersState {
             bootstrap_expect,
             replacements: BTreeSet::new(),
+            read_replicas: BTreeSet::new(),
             purges_logs_early: false,
             site: Site {
                 seeds: (1..=bootstrap_expect).map(|it| server_node_name(it).to_string()).collect(),
@@ -122,6 +124,10 @@ impl SimServers {
     pub(super) fn configure_replacement_servers(&self, numbers: RangeInclusive<u8>, seed: IpAddr) {
         self.net.set_hostname("seed".to_owned(), seed);
         self.state.lock().replacements.extend(numbers);
+    }
+
+    pub(super) fn configure_read_replica(&self, number: u8) {
+        self.state.lock().read_replicas.insert(number);
     }
 
     pub(super) fn is_replacement(&self, number: u8) -> bool {
@@ -379,6 +385,8 @@ impl SimServersState {
         }
         let membership = if expect == 0 {
             "ports { serf_lan = -1 }".to_owned()
+        } else if self.read_replicas.contains(&number) {
+            "read_replica = true".to_owned()
         } else if site.protection == Protection::Enrolled {
             // The first server creates the cluster, and the others join it.
             String::new()
@@ -401,8 +409,8 @@ pub(super) fn create_temp_dir() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
-fn copy_directory(from: &Path, to: &Path) {
-    fs_err::create_dir(to).unwrap();
+pub(super) fn copy_directory(from: &Path, to: &Path) {
+    fs_err::create_dir_all(to).unwrap();
     for entry in fs_err::read_dir(from).unwrap().map(Result::unwrap) {
         let target = to.join(entry.file_name());
         if entry.file_type().unwrap().is_dir() {

@@ -32,7 +32,7 @@ use crate::sim::node_health::HealthMonitor;
 use crate::sim::operator::{OperatorRequest, send_operator_requests};
 use crate::sim::oracle::find_violations;
 use crate::sim::problems::{await_problem_convergence, change_problems, wait_for_real_problem};
-use crate::sim::process::ProcessControl;
+use crate::sim::process::{AgentProcess, ProcessControl};
 use crate::sim::rest::await_rest;
 use crate::sim::script::{NodeAction, ScriptAction, SimScript};
 use crate::sim::servers::SimServers;
@@ -104,12 +104,14 @@ pub(super) struct Simulation {
     pub(super) server_numbers: BTreeSet<u8>,
     /// The server processes whose disk writes fail.
     pub(super) failed_disks: Vec<Arc<ProcessControl>>,
+    /// The running copies of machines, which [`Self::all_hosts`] does not include.
+    pub(super) copies: Vec<AgentProcess>,
     pub(super) operator_requests: UnboundedSender<OperatorRequest>,
     /// The task that sends the operator's requests.
     operator: AbortHandle,
     pub(super) membership_requests: UnboundedSender<MembershipRequest>,
     pub(super) tasks: JoinSet<()>,
-    rng: Rng,
+    pub(super) rng: Rng,
 }
 
 impl Simulation {
@@ -141,6 +143,7 @@ impl Simulation {
             recorder: HistoryRecorder::new(),
             server_numbers: (1..=script.servers).collect(),
             failed_disks: Vec::new(),
+            copies: Vec::new(),
             operator_requests,
             operator,
             membership_requests,

@@ -16,6 +16,9 @@ use crate::sim::site::Protection;
 const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("start", NodeAction::Start),
     ("start-empty", NodeAction::StartEmpty),
+    ("start-replica", NodeAction::StartReplica),
+    ("clone", NodeAction::Clone),
+    ("rehearse", NodeAction::Rehearse),
     ("force-leave", NodeAction::ForceLeave),
     ("prune", NodeAction::Prune),
     ("copy-disk", NodeAction::CopyDisk),
@@ -27,6 +30,8 @@ const PLAIN_ACTIONS: &[(&str, NodeAction)] = &[
     ("kill", NodeAction::Kill),
     ("power-off", NodeAction::PowerOff),
     ("lossy", NodeAction::Lossy),
+    ("narrow", NodeAction::Narrow),
+    ("drop-large", NodeAction::DropLargePackets),
     ("move", NodeAction::Move),
     ("renumber", NodeAction::Renumber),
     ("wipe", NodeAction::WipeDisk),
@@ -148,6 +153,7 @@ fn parse_action(words: &[&str]) -> Result<ScriptAction, String> {
         ("heal", []) => Ok(ScriptAction::Heal),
         ("save", []) => Ok(ScriptAction::SaveSnapshot),
         ("restore", []) => Ok(ScriptAction::RestoreSnapshot),
+        ("import", []) => Ok(ScriptAction::Import),
         ("rotate-key", []) => Ok(ScriptAction::RotateKey),
         ("off", [time]) => Ok(ScriptAction::Outage(parse_time(time)?)),
         ("delay", [time]) => Ok(ScriptAction::Delay(parse_time(time)?)),
@@ -187,6 +193,9 @@ fn parse_node_action(node_action: NodeAction, selectors: &[&str]) -> Result<Scri
         | NodeAction::PowerOff
         | NodeAction::Lag(_)
         | NodeAction::Lossy
+        | NodeAction::Narrow
+        | NodeAction::DropLargePackets
+        | NodeAction::Clone
         | NodeAction::Instance(_)
         | NodeAction::Pause(_)
         | NodeAction::DropOutbound
@@ -306,6 +315,7 @@ impl fmt::Display for ScriptStep {
             ScriptAction::Heal => write!(out, "heal"),
             ScriptAction::SaveSnapshot => write!(out, "save"),
             ScriptAction::RestoreSnapshot => write!(out, "restore"),
+            ScriptAction::Import => write!(out, "import"),
             ScriptAction::RotateKey => write!(out, "rotate-key"),
             ScriptAction::ExpectRelayedWrites(time) => {
                 write!(out, "expect relayed-writes {}", GoDuration(*time))

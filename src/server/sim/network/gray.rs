@@ -1,4 +1,5 @@
-//! Simulates gray faults, which leave a host partly reachable: latency, packet loss and firewalls.
+//! Simulates gray faults, which leave a host partly reachable: latency, packet loss, narrow links and
+//! firewalls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -11,6 +12,10 @@ pub(super) struct GrayFaults {
     /// The additional one-way latency of each slow host.
     lags: BTreeMap<IpAddr, Duration>,
     lossy: BTreeSet<IpAddr>,
+    /// The hosts on whose connections only [`NARROW_BYTES_PER_SECOND`] pass.
+    narrow: BTreeSet<IpAddr>,
+    /// The hosts that receive no packet above [`SMALL_MTU_BYTES`].
+    small_mtu: BTreeSet<IpAddr>,
     /// The hosts whose gossip port receives nothing, although they can open connections.
     behind_nat: BTreeSet<IpAddr>,
     /// Has each pair of hosts in both orders.
@@ -35,6 +40,14 @@ impl SimNetwork {
 
     pub(in crate::sim) fn make_lossy(&self, host: IpAddr) {
         self.shared.lock().gray.lossy.insert(host);
+    }
+
+    pub(in crate::sim) fn make_narrow(&self, host: IpAddr) {
+        self.shared.lock().gray.narrow.insert(host);
+    }
+
+    pub(in crate::sim) fn drop_large_packets(&self, host: IpAddr) {
+        self.shared.lock().gray.small_mtu.insert(host);
     }
 
     pub(in crate::sim) fn put_behind_nat(&self, host: IpAddr) {
@@ -80,6 +93,23 @@ impl GrayFaults {
         [from, to].iter().filter_map(|host| self.lags.get(host)).sum()
     }
 
+    pub(super) fn is_narrow(&self, from: IpAddr, to: IpAddr) -> bool {
+        self.narrow.contains(&from) || self.narrow.contains(&to)
+    }
+
+    /// Returns the time for which a segment occupies its connection.
+    pub(super) fn transmission_time(&self, from: IpAddr, to: IpAddr, bytes: usize) -> Duration {
+        if self.is_narrow(from, to) {
+            Duration::from_secs(bytes as u64) / NARROW_BYTES_PER_SECOND
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    pub(super) fn exceeds_mtu(&self, to: IpAddr, bytes: usize) -> bool {
+        bytes > SMALL_MTU_BYTES && self.small_mtu.contains(&to)
+    }
+
     fn firewall(&self, from: IpAddr, to: IpAddr) -> Option<FirewallRule> {
         self.firewalls.get(&(from, to)).copied()
     }
@@ -88,6 +118,11 @@ impl GrayFaults {
 const GOSSIP_PORT: u16 = 8_301;
 
 const LOSS_PERCENT: u8 = 30;
+
+/// 256 kbit/s.
+const NARROW_BYTES_PER_SECOND: u32 = 32_000;
+
+const SMALL_MTU_BYTES: usize = 1_400;
 
 /// The longest one-way latency of a link that counts as working.
 const WORKING_LAG_MAX: Duration = Duration::from_secs(1);

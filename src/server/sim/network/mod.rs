@@ -281,7 +281,9 @@ impl NetworkState {
     fn handle_arrival(&mut self, shared: &SharedNetwork, packet: Packet) {
         match packet {
             Packet::Datagram { from, to, bytes } => {
-                let is_lost = !self.is_delivered(from, to) || self.udp_blocked.contains(&to.ip());
+                let is_lost = !self.is_delivered(from, to)
+                    || self.udp_blocked.contains(&to.ip())
+                    || self.gray.exceeds_mtu(to.ip(), bytes.len());
                 if !is_lost
                     && let Some(inbox) = self.inboxes.get_mut(&to)
                     && inbox.datagrams.len() < DATAGRAMS_MAX

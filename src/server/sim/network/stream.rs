@@ -46,6 +46,15 @@ enum StreamSegment {
     Fin,
 }
 
+impl StreamSegment {
+    fn len(&self) -> usize {
+        match self {
+            Self::Bytes(bytes) => bytes.len(),
+            Self::Fin => 0,
+        }
+    }
+}
+
 impl ConnectionSide {
     fn new((process, address): (u64, SocketAddr)) -> Self {
         Self {
@@ -99,11 +108,12 @@ impl NetworkState {
     ) {
         let Some(SimConnection { ends }) = self.connections.get(&connection) else { return };
         let [from, to] = [end, 1 - end].map(|end| ends[end].address.ip());
-        let length = if let StreamSegment::Bytes(bytes) = &segment { bytes.len() } else { 0 };
+        let length = segment.len();
         let at = Instant::now() + self.link.send_segment(length) + self.random_latency(from, to);
         let Some(SimConnection { ends }) = self.connections.get_mut(&connection) else { return };
         let local = &mut ends[end];
         let at = local.in_flight.back().map_or(at, |(last, _)| at.max(*last));
+        let at = at + self.gray.transmission_time(from, to, length);
         local.in_flight.push_back((at, segment));
         self.schedule_packet_arrival(shared, at, Packet::Bytes { connection, end });
     }
@@ -124,8 +134,10 @@ impl NetworkState {
             return;
         }
         let is_peer_open = !to.is_closed;
+        let mut due = from.in_flight.iter().take_while(|(at, _)| *at <= now);
+        let exceeds_mtu = due.any(|(_, it)| self.gray.exceeds_mtu(to_ip, it.len()));
         let host_exists = self.hosts.contains_key(&to_ip);
-        let is_link_up = host_exists && self.is_delivered(from.address, to.address);
+        let is_link_up = host_exists && !exceeds_mtu && self.is_delivered(from.address, to.address);
         let is_return_link_up = self.is_link_up(to_ip, from_ip);
         let Some(SimConnection { ends }) = self.connections.get_mut(&connection) else { return };
         if !is_link_up || (!is_peer_open && !is_return_link_up) {
@@ -284,10 +296,11 @@ impl AsyncWrite for SimStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.shared.lock();
+        let state = &mut *self.shared.lock();
         let Some(SimConnection { ends }) = state.connections.get_mut(&self.connection) else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         };
+        let is_narrow = state.gray.is_narrow(ends[0].address.ip(), ends[1].address.ip());
         let unread = ends[1 - self.end].received.len();
         let local = &mut ends[self.end];
         if local.is_reset || local.is_closed {
@@ -298,6 +311,7 @@ impl AsyncWrite for SimStream {
             local.writer = Some(context.waker().clone());
             return Poll::Pending;
         }
+        let capacity = if is_narrow { capacity.min(NARROW_SEGMENT_BYTES_MAX) } else { capacity };
         let accepted = &bytes[..bytes.len().min(capacity)];
         local.in_flight_bytes += accepted.len();
         state.send_segment(
@@ -335,3 +349,6 @@ const RETRANSMIT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Buffer capacity for each direction of a connection.
 const BUFFER_BYTES: usize = 256 * 1024;
+
+/// A narrow link delivers a large write gradually, so that the connection does not appear dead.
+const NARROW_SEGMENT_BYTES_MAX: usize = 4 * 1024;

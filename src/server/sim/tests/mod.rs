@@ -137,6 +137,8 @@ mod scripts {
         leader_stops_under_relayed_writes missed_key_rotation pruned_nodes
         renamed_after_a_crash renamed_server rolled_back_before_joining rolled_back_behind_the_log
         rolled_back_follower
+        backups_of_different_times cloned_agent cloned_server cut_off_read_replica import_over_narrow_link
+        large_packets_lost rehearsal_before_a_reboot
     }
 }
 
