@@ -4,6 +4,7 @@
 //! steps.
 
 use std::io;
+use std::path::Path;
 
 use fs_err as fs;
 
@@ -15,17 +16,17 @@ use crate::raft::store::to_io_error;
 use crate::raft::types::Vote;
 use crate::raft::watermark::{DurableMarks, WatermarkFile};
 
-impl DataDir {
-    /// Makes the next opening of the storage begin with an empty log and catalog.
-    pub(in crate::raft) fn schedule_discard(
-        &self,
-        node_id: u64,
-        vote: Option<Vote>,
-    ) -> io::Result<()> {
-        let marks = DurableMarks { node_id, vote, ..DurableMarks::default() };
-        write_file_atomic(&self.path, FILE_NAME, &serde_json::to_string(&marks)?)
-    }
+/// Makes the next opening of the storage in `data_dir` begin with an empty log and catalog.
+pub(in crate::raft) fn schedule_discard(
+    data_dir: &Path,
+    node_id: u64,
+    vote: Option<Vote>,
+) -> io::Result<()> {
+    let marks = DurableMarks { node_id, vote, ..DurableMarks::default() };
+    write_file_atomic(data_dir, FILE_NAME, &serde_json::to_string(&marks)?)
+}
 
+impl DataDir {
     /// Does nothing unless a discard is scheduled. Neither database may be open.
     pub(in crate::raft) fn finish_discard(&self) -> Result<(), RaftNodeError> {
         let file = self.path.join(FILE_NAME);

@@ -18,7 +18,7 @@
 //!
 //! Only the owner can access these files, because stored values are often secrets.
 
-mod discard;
+pub(in crate::raft) mod discard;
 
 use std::fs::DirBuilder;
 use std::io::{self, Read, Write};

@@ -133,6 +133,7 @@ impl Consensus {
         let cluster = Arc::clone(&network.cluster);
         let state = mirror_writer.latest_applied_state();
         let storage = RaftStorage {
+            data_path: None,
             stored_age: StoredAge::default(),
             id,
             cluster,

@@ -16,6 +16,7 @@ use lictor_state::cluster::RpcError;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::AppendEntriesRequest;
 
+use crate::raft::data_dir::discard::schedule_discard;
 use crate::raft::error::RaftNodeError;
 use crate::raft::log::entry::proposal_time;
 use crate::raft::node::RaftNode;
@@ -42,7 +43,7 @@ impl RaftNode {
     pub async fn replace_diverged_replica(&self, save: SaveState) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
         let _guard = inner.restart_lock.lock().await;
-        let data_dir = inner.data_dir.lock().clone();
+        let data_dir = inner.data_path.clone();
         let data_dir = data_dir.ok_or_else(|| io::Error::other("this server has no data dir"))?;
         let running = self.consensus();
         running.stopped.cancel();
@@ -54,10 +55,13 @@ impl RaftNode {
         let id = inner.id;
         let save_and_discard = move || {
             save(&view)?;
-            data_dir.schedule_discard(id, vote)
+            schedule_discard(&data_dir, id, vote)
         };
         spawn_blocking(save_and_discard).await.map_err(io::Error::other)??;
         drop(running);
+        if inner.data_dir.lock().is_none() {
+            return Err(io::Error::other("only a restart can reopen its storage").into());
+        }
         Box::pin(self.restart_consensus()).await?;
         inner.is_diverged.send_replace(false);
         Ok(())

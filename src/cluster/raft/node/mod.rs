@@ -58,6 +58,7 @@ mod snapshot;
 pub(in crate::raft) mod test_hooks;
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -153,6 +154,8 @@ struct RaftNodeInner {
     stored_age: StoredAge,
     quorum_age: QuorumAge,
     quorum_record: QuorumRecord,
+    /// The path of the data directory, or `None` in memory.
+    data_path: Option<PathBuf>,
     /// Whether the leader's log contradicts the entries that this server has applied.
     is_diverged: watch::Sender<bool>,
     /// Wakes the failover task when the connection to the leader is lost.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::resume_unwind;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::thread;
@@ -78,7 +79,10 @@ pub(in crate::raft) struct RaftStorage {
     /// This server's Raft ID.
     pub(in crate::raft) id: u64,
     pub(in crate::raft) cluster: Arc<ClusterIdStore>,
+    /// `None` in memory. The simulator withholds it too, so that only a new process reopens the storage.
     pub(in crate::raft) data_dir: Option<DataDir>,
+    /// `None` in memory.
+    pub(in crate::raft) data_path: Option<PathBuf>,
     pub(in crate::raft) log: LogStore,
     /// The catalog and its log position, as loaded from disk.
     pub(in crate::raft) state: Replica,
@@ -94,6 +98,7 @@ fn create_memory_storage(health: &Arc<DiskHealth>) -> RaftStorage {
         id: random_node_id(),
         cluster: Arc::default(),
         data_dir: None,
+        data_path: None,
         log,
         state,
         stored_age: StoredAge::default(),
@@ -161,7 +166,9 @@ pub(in crate::raft) fn open_storage(
     let mirror_writer = Arc::new(MirrorWriter::new(Some(mirror), state.clone(), health));
     let cluster = Arc::new(ClusterIdStore::open(data_dir.path().to_owned())?);
     let stored_age = StoredAge::load(data_dir.path(), state.catalog.table_revisions().clock);
-    Ok(RaftStorage { id, cluster, data_dir: Some(data_dir), log, state, stored_age, mirror_writer })
+    let data_path = Some(data_dir.path().to_owned());
+    let data_dir = Some(data_dir);
+    Ok(RaftStorage { id, cluster, data_dir, data_path, log, state, stored_age, mirror_writer })
 }
 
 /// Starts a Raft node on storage that is already open.
@@ -173,6 +180,7 @@ pub(in crate::raft) async fn start_with_storage(
 ) -> Result<RaftNode, RaftNodeError> {
     let id = storage.id;
     let data_dir = storage.data_dir.take();
+    let data_path = storage.data_path.take();
     let network =
         PeerNetwork::new(id, Arc::clone(&storage.cluster), Arc::clone(&options.transport));
     let publisher = Arc::new(publisher);
@@ -183,13 +191,13 @@ pub(in crate::raft) async fn start_with_storage(
             .await?;
     let local_node = PeerNode { name: options.node, address: options.address };
     let bootstrapper = ClusterBootstrapper::new(local_node.clone(), network.clone());
-    let data_path = data_dir.as_ref().map(|dir| dir.path().to_owned());
     // A new server has no catalog, and that of a sole voter is always current.
     if running.initial_voters.iter().any(|voter| *voter != id) {
         stored_age.start((options.clock)());
     }
     let quorum_record = data_path.as_deref().map(QuorumRecord::load).unwrap_or_default();
-    let monitor = PeerMonitor::new(local_node.name.clone(), network.clone(), timing_min, data_path);
+    let monitor =
+        PeerMonitor::new(local_node.name.clone(), network.clone(), timing_min, data_path.clone());
     let node = RaftNode {
         inner: Arc::new(RaftNodeInner {
             id,
@@ -202,6 +210,7 @@ pub(in crate::raft) async fn start_with_storage(
             stored_age,
             quorum_age: QuorumAge::default(),
             quorum_record,
+            data_path,
             is_diverged: tokio::sync::watch::Sender::new(false),
             lost_leader: Arc::default(),
             cut_off: tokio::sync::Notify::new(),
