@@ -110,4 +110,6 @@ mod tls;
 
 mod tls_settings;
 
+mod two_sites;
+
 mod quic;
