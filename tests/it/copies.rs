@@ -22,7 +22,8 @@ fn replica_with_writes_that_the_leader_lacks_saves_them_and_takes_the_leaders_st
     wait_for_keys(&replica, r#"["early","lost"]"#);
     leader.kill();
 
-    let leader = TestAgent::server(&dir.path().join("backup")).start();
+    // The leader has new ports, so it must join the replica's gossip pool itself.
+    let leader = replica.peer_server("n1", &dir.path().join("backup")).start();
     leader.http_ok("PUT", "/v1/kv/later", "");
     wait_for_keys(&replica, r#"["early","later"]"#);
     let saved =

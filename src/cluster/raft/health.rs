@@ -399,6 +399,14 @@ mod tests {
         assert_eq!(recovery_after(&health, fjall::Error::Io(broken)), Some(DiskRecovery::Restart));
     }
 
+    /// Like ramfs, procfs reports no blocks.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn file_system_without_a_size_is_not_full() {
+        let health = DiskHealth::new(Some("/proc".into()), 100 * MIB);
+        assert_eq!(health.reserve_space(1), Ok(()));
+    }
+
     #[test]
     fn writes_resume_when_space_is_freed() {
         let (health, free) = disk_with_free_mib(99);

@@ -103,6 +103,7 @@ fn first_start_rejects_conflicting_modes() {
         r#"join_token = "x" encrypt = "a2tra2tra2tra2tra2traw==""#,
         r#"join_token = "x" import_dir = "/consul""#,
         r#"join_token = "x" verify_incoming = true"#,
+        r#"server = true init = true retry_join_wan = ["10.2.0.1"]"#,
     ];
     expect![[r#"
         `init` requires `server`
@@ -111,6 +112,7 @@ fn first_start_rejects_conflicting_modes() {
         `encrypt` cannot be combined with `init` or a join token, which provide the gossip key
         `import_dir` cannot be combined with `init` or a join token, which provide a new identity
         `verify_incoming` needs `tls.https.ca_file` to verify HTTPS clients
+        `retry_join_wan` cannot be combined with `init` or a join token: such a cluster cannot be federated with another datacenter (`lictor help clusters`)
     "#]]
     .assert_eq(&cases.map(|hcl| errors(dir.path(), hcl)).concat());
 }

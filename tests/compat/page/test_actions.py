@@ -25,6 +25,8 @@ class Actions(PageTest):
         self.confirm("Start maintenance", "Start maintenance of node m1?", "Yes, start",
                      lambda: "_node_maintenance" in checks())
         self.browser.sees("m1 maintenance")
+        self.open("", "Maintenance keeps")
+        self.open("dc1/nodes/m1", "m1 maintenance")
         self.confirm("End maintenance", "End maintenance of node m1?", "Yes, end",
                      lambda: "_node_maintenance" not in checks())
         self.open("dc1/services/web/instances/m1/web-1", "Start maintenance")

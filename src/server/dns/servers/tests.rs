@@ -364,6 +364,8 @@ async fn outage_serves_stale_answers_and_never_nxdomain() {
         .await;
     server.register("n2", "10.0.0.2", "db");
     server.is_up.send_replace(true);
+    // The answers stay stale until the subscription is open again.
+    sleep(Duration::from_secs(5)).await;
     agent
         .check(
             "n2.node.consul A",

@@ -50,6 +50,20 @@ fn only_other_changes_than_output_outdate_a_copy() {
 }
 
 #[test]
+fn change_of_letter_case_outdates_a_copy() {
+    let mut catalog = Catalog::default();
+    for (id, revision) in [("disk", 2), ("DISK", 3)] {
+        let command = json!({
+            "op": "register", "node": "n1", "machine": {"address": "10.0.0.1"},
+            "service": {"id": "web", "name": "web"}, "checks": [check(id, "passing", id)],
+        });
+        apply(&mut catalog, Revision(revision), Now(0), &serde_json::from_value(command).unwrap());
+    }
+    let key = ExcerptKey::Service(ServiceName::new("web").unwrap());
+    assert!(!catalog.is_excerpt_current(&key, Revision(2)));
+}
+
+#[test]
 fn every_change_of_a_copy_outdates_it_and_wakes_its_subscribers() {
     let copy = |catalog: &Catalog, key: &ExcerptKey| {
         let mut nodes = catalog.collect_for_client_cache(key, Revision(0)).nodes;
