@@ -104,7 +104,6 @@ use lictor_config::{Config, ConfigSources};
 use lictor_server::ServerError;
 
 /// Runs a command line and returns its exit code. Called only by `main`.
-#[must_use]
 pub fn run(arguments: Vec<OsString>) -> ExitCode {
     lictor_server::install_panic_hook();
     lictor_cli::run(arguments, &Server)

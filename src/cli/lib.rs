@@ -78,12 +78,14 @@ pub trait ServerCommands {
 }
 
 /// Runs a command line and returns its exit code.
-#[must_use]
 pub fn run(arguments: Vec<OsString>, server: &dyn ServerCommands) -> ExitCode {
     let mut output = Output::from_stdio();
     match dispatch(arguments, server, &mut output) {
         Ok(code) => code,
-        Err(error) => error::print_error(&error, &mut output),
+        Err(error) => {
+            error::print_error(&error, &mut output);
+            ExitCode::from(error.exit_code())
+        }
     }
 }
 

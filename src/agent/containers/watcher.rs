@@ -40,7 +40,6 @@ impl ContainerFeed {
     /// so that a restarted agent does not deregister running containers with its first sync.
     ///
     /// The future is boxed, so that the engine's client is compiled only in this crate.
-    #[must_use]
     pub fn start(
         config: ContainerConfig,
         node: NodeName,

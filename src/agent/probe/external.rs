@@ -44,7 +44,6 @@ impl ExternalProber {
 
     /// Returns `None` unless the definition has an HTTP, TCP or gRPC target, or if a host name lookup
     /// could not start. The future is boxed, so that the probes are compiled only in this crate.
-    #[must_use]
     pub fn run<'a>(
         &'a self,
         id: &'a CheckId,

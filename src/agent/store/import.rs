@@ -31,7 +31,6 @@ pub fn is_first_start(data_dir: &Path) -> bool {
 ///
 /// # Errors
 /// Returns `AgentError::Storage` if the data directory cannot be written.
-#[must_use]
 pub fn import_consul_state<'a>(
     data_dir: &'a Path,
     options: &'a AgentOptions,

@@ -167,7 +167,7 @@ fn decode_kv_value(object: &JsonObject<'_>, options: &ApiOptions) -> Result<Byte
     let illegal = |error: base64::DecodeError| {
         let position = match error {
             base64::DecodeError::InvalidByte(position, _)
-            | base64::DecodeError::InvalidLastSymbol(position, _) => position,
+            | base64::DecodeError::InvalidLastSymbol { offset: position, .. } => position,
             base64::DecodeError::InvalidLength(_) | base64::DecodeError::InvalidPadding => {
                 text.len()
             }

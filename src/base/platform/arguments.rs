@@ -34,7 +34,7 @@ pub fn hide(real: &[OsString], visible: &[OsString]) -> io::Result<Infallible> {
     }
     arguments.push(CString::new(format!("{DESCRIPTOR_FLAG}{}", file.as_raw_fd()))?);
     let program = CString::new(std::env::current_exe()?.as_os_str().as_bytes())?;
-    Ok(nix::unistd::execv(&program, &arguments)?)
+    nix::unistd::execv(&program, &arguments).map_err(io::Error::from)
 }
 
 /// Returns the real arguments and closes their file, or `None` if [`hide`] has not created the

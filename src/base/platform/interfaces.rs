@@ -11,7 +11,6 @@ use socket2::Socket;
 use tokio::net::UdpSocket;
 
 /// Yields an item whenever the interfaces may have changed. Without rtnetlink(7), that is periodically.
-#[must_use]
 pub fn watch_interfaces() -> BoxStream<'static, ()> {
     // `recv` works on any datagram socket, whereas `AsyncFd` would need unsafe code.
     let socket = subscribe().and_then(|it| UdpSocket::from_std(it.into())).ok();

@@ -3,7 +3,6 @@
 
 use std::error::Error;
 use std::io;
-use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use lictor_base::model::marker::{
@@ -83,11 +82,10 @@ pub enum CliError {
     },
 }
 
-/// Prints an error to stderr and returns the exit code.
-pub(super) fn print_error(error: &CliError, output: &mut Output) -> ExitCode {
-    let code = ExitCode::from(error.exit_code());
+/// Prints an error to stderr.
+pub(super) fn print_error(error: &CliError, output: &mut Output) {
     if error.is_quiet() {
-        return code;
+        return;
     }
     match error {
         CliError::Config(load) if output.is_stderr_terminal() => {
@@ -105,7 +103,6 @@ pub(super) fn print_error(error: &CliError, output: &mut Output) -> ExitCode {
     if let Some(hint) = error.hint() {
         output.print_diagnostic(&format!("hint: {hint}"));
     }
-    code
 }
 
 impl CliError {
@@ -147,7 +144,7 @@ impl CliError {
         }
     }
 
-    fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Arguments(fault) => fault.exit_code(),
             Self::Silent(code) => *code,

@@ -1,7 +1,6 @@
 //! Tests the error output and the exit codes.
 
 use std::io::{self, Write};
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use expect_test::{Expect, expect};
@@ -143,8 +142,8 @@ fn status_error(code: u16, body: &str) -> CliError {
 fn check(error: &CliError, code: u8, stderr_text: &Expect) {
     let stderr = SharedBuffer::default();
     let mut output = Output::from_writers(ClosedPipe, stderr.clone(), false);
-    let exit = print_error(error, &mut output);
-    assert_eq!(format!("{exit:?}"), format!("{:?}", ExitCode::from(code)));
+    print_error(error, &mut output);
+    assert_eq!(error.exit_code(), code);
     let bytes = stderr.0.lock().clone();
     stderr_text.assert_eq(&String::from_utf8(bytes).expect("the output is UTF-8"));
 }

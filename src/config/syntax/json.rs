@@ -94,7 +94,7 @@ impl JsonConverter<'_> {
     fn convert_fields(&self, object: &Object<'_>) -> Vec<ConfigField> {
         let entry = |property: &ObjectProp<'_>| ConfigField {
             key: property.name.as_str().to_owned(),
-            location: self.lines.locate(self.source, property.range.start),
+            location: self.lines.locate(self.source, property.start()),
             value: self.convert_value(&property.value),
         };
         object.properties.iter().map(entry).collect()

@@ -28,7 +28,7 @@ impl DualStackAddress {
 
     /// Encodes the addresses as the hexadecimal label of a name such as `c0000201.addr.consul`. The
     /// label is empty if there are no addresses.
-    pub(super) fn to_hex_label(self) -> SmallVec<[u8; LABEL_BYTES_MAX]> {
+    pub(super) fn to_hex_label(self) -> SmallVec<u8, LABEL_BYTES_MAX> {
         let mut label = SmallVec::new();
         let mut push_hex = |octet: u8| label.extend([octet >> 4, octet & 0xF].map(hex_digit));
         self.v4.iter().flat_map(Ipv4Addr::octets).for_each(&mut push_hex);

@@ -159,7 +159,7 @@ impl AnswerCache {
         let hasher = FixedState::with_seed(0);
         let lifecycle = DefaultLifecycle::default();
         Self {
-            answers: QuickCache::with(INITIAL_ENTRIES, weight, EntryWeighter, hasher, lifecycle),
+            answers: QuickCache::with(weight, EntryWeighter, hasher, lifecycle),
             inputs: None,
             overlay_id: 0,
             denials: SharedDenials::default(),
@@ -331,10 +331,8 @@ impl AnswerCache {
         dependency: CacheDependency,
         context: &QueryContext<'_>,
     ) {
-        let key = CacheKey {
-            name: SmallVec::from_slice(question.name.folded()),
-            qtype: question.qtype.into(),
-        };
+        let key =
+            CacheKey { name: SmallVec::from(question.name.folded()), qtype: question.qtype.into() };
         let validated_at = Cell::new((context.view.revision(), context.view.stamps.view_number()));
         if matches!(dependency, CacheDependency::Recursor(_)) {
             self.last_sweep.revision = None;
@@ -464,7 +462,7 @@ fn is_cacheable_qtype(qtype: RecordType) -> bool {
 #[derive(PartialEq, Eq)]
 struct CacheKey {
     /// The lowercase name in wire format. Most names are short enough to be stored inline.
-    name: SmallVec<[u8; 38]>,
+    name: SmallVec<u8, 38>,
     qtype: u16,
 }
 
@@ -515,8 +513,6 @@ const REUSE_TIME: Duration = Duration::from_millis(500);
 
 /// No change of the catalog would remove such an entry.
 const UNKNOWN_SERVICE_AGE_MAX: Duration = Duration::from_secs(60);
-
-const INITIAL_ENTRIES: usize = 1_024;
 
 /// The size of the answer caches of all threads.
 static TOTAL_BYTES: AtomicU64 = AtomicU64::new(0);

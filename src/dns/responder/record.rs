@@ -7,7 +7,7 @@ use hickory_proto::rr::{Name, RData, RecordType};
 use lictor_base::model::name::{NodeName, ServiceName};
 use lictor_base::model::node::{Meta, VERSION_META_KEY};
 use lictor_base::model::number::{Priority, Ttl};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::responder::addresses::DualStackAddress;
 use crate::responder::config::CatalogDomain;
@@ -130,12 +130,12 @@ pub(super) struct Glue {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AdditionalSet {
     pub(super) owner: OwnerName,
-    pub(super) records: SmallVec<[(Ttl, RecordData); 1]>,
+    pub(super) records: SmallVec<(Ttl, RecordData), 1>,
 }
 
 impl From<ResourceRecord> for AdditionalSet {
     fn from(record: ResourceRecord) -> Self {
-        Self { owner: record.owner, records: smallvec![(record.ttl, record.data)] }
+        Self { owner: record.owner, records: SmallVec::from([(record.ttl, record.data)]) }
     }
 }
 

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 pub(super) struct SmallIndexMap<K> {
     /// The first `INLINE_MAX` entries, which are searched linearly.
-    inline: SmallVec<[(K, usize); INLINE_MAX]>,
+    inline: SmallVec<(K, usize), INLINE_MAX>,
     spilled: HashMap<K, usize, FixedState>,
 }
 

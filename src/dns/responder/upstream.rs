@@ -39,13 +39,13 @@ impl PartialEq for UpstreamQuery {
 
 impl Hash for UpstreamQuery {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        let mut folded = SmallVec::<[u8; 128]>::new();
+        let mut folded = SmallVec::<u8, 128>::new();
         for label in &self.name {
-            folded.extend_from_slice(label);
+            folded.extend_from_slice_copy(label);
             folded.push(b'.');
         }
         folded.make_ascii_lowercase();
-        folded.extend_from_slice(&u16::from(self.qtype).to_ne_bytes());
+        folded.extend_from_slice_copy(&u16::from(self.qtype).to_ne_bytes());
         hasher.write(&folded);
     }
 }

@@ -55,7 +55,6 @@ use crate::raft_threads;
 ///
 /// # Errors
 /// Returns an error if the data dir is corrupt or has lost acknowledged data.
-#[must_use]
 pub fn start(
     mut options: RaftOptions,
     publisher: ViewPublisher,

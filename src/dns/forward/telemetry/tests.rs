@@ -39,7 +39,8 @@ impl Recorder for TestRecorder {
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(Arc::clone(self.counters.lock().entry(key.clone()).or_default()))
+        let counter = Arc::clone(self.counters.lock().entry(key.clone()).or_default());
+        Counter::from_arc(counter)
     }
 
     fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
@@ -47,7 +48,8 @@ impl Recorder for TestRecorder {
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(Arc::clone(self.histograms.lock().entry(key.clone()).or_default()))
+        let histogram = Arc::clone(self.histograms.lock().entry(key.clone()).or_default());
+        Histogram::from_arc(histogram)
     }
 }
 

@@ -17,7 +17,7 @@ use hickory_proto::rr::{Name, RData, RecordType};
 use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::node::Node;
 use lictor_base::model::number::Ttl;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use crate::responder::answer::effective_address::{EffectiveAddress, NetworkScope};
 use crate::responder::answer::hosts::HostInstance;
@@ -396,7 +396,7 @@ impl AnswerContext<'_> {
                 record.address_glue = Some(Glue { set_index: glue.len(), is_for_target: true });
                 glue.push(AdditionalSet {
                     owner,
-                    records: smallvec![(ttl, RecordData::Address(ip))],
+                    records: SmallVec::from([(ttl, RecordData::Address(ip))]),
                 });
             }
             records.push(record);

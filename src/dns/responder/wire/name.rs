@@ -16,12 +16,12 @@ use crate::responder::wire::qname::{LABEL_BYTES_MAX, LabelIter, NAME_BYTES_MAX};
 pub(in crate::responder) struct WireName {
     /// The length-prefixed labels, including the empty root label. Most names are short enough to
     /// be stored inline.
-    bytes: SmallVec<[u8; INLINE_BYTES]>,
+    bytes: SmallVec<u8, INLINE_BYTES>,
 }
 
 impl WireName {
     pub(in crate::responder) fn root() -> Self {
-        Self { bytes: SmallVec::from_slice(&[0]) }
+        Self { bytes: SmallVec::from([0]) }
     }
 
     /// Returns this name with `labels` prepended, or `None` if a label is empty or too long, or if
@@ -36,9 +36,9 @@ impl WireName {
                 return None;
             }
             bytes.push(u8::try_from(label.len()).ok()?);
-            bytes.extend_from_slice(label);
+            bytes.extend_from_slice_copy(label);
         }
-        bytes.extend_from_slice(&self.bytes);
+        bytes.extend_from_slice_copy(&self.bytes);
         (bytes.len() <= NAME_BYTES_MAX).then_some(Self { bytes })
     }
 
@@ -47,7 +47,7 @@ impl WireName {
     }
 
     /// Returns the name in lowercase wire format, for comparisons.
-    pub(in crate::responder) fn folded(&self) -> SmallVec<[u8; INLINE_BYTES]> {
+    pub(in crate::responder) fn folded(&self) -> SmallVec<u8, INLINE_BYTES> {
         let mut folded = self.bytes.clone();
         // Length bytes are below 64, so lowercasing does not change them.
         folded.make_ascii_lowercase();
@@ -61,7 +61,7 @@ impl WireName {
     pub(in crate::responder) fn suffix(&self, count: usize) -> Self {
         let skipped = self.labels().count().saturating_sub(count);
         let at: usize = self.labels().take(skipped).map(|label| 1 + label.len()).sum();
-        Self { bytes: SmallVec::from_slice(self.bytes.get(at..).unwrap_or(&[0])) }
+        Self { bytes: SmallVec::from(self.bytes.get(at..).unwrap_or(&[0])) }
     }
 
     pub(in crate::responder) fn is_root(&self) -> bool {
@@ -82,7 +82,7 @@ impl From<&Name> for WireName {
         let mut bytes = SmallVec::new();
         for label in name {
             bytes.push(u8::try_from(label.len()).unwrap_or_default());
-            bytes.extend_from_slice(label);
+            bytes.extend_from_slice_copy(label);
         }
         bytes.push(0);
         Self { bytes }

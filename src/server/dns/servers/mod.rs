@@ -54,9 +54,8 @@ struct ReplyWeighter;
 
 impl ServerResolver {
     pub(in crate::dns) fn new(cache: CatalogCache) -> Self {
-        let estimated_items = SERVER_ANSWER_CACHE_BYTES_MAX / TYPICAL_REPLY_BYTES;
         let weight = u64::try_from(SERVER_ANSWER_CACHE_BYTES_MAX).unwrap_or(u64::MAX);
-        let replies = Mutex::new(Cache::with_weighter(estimated_items, weight, ReplyWeighter));
+        let replies = Mutex::new(Cache::with_weighter(weight, ReplyWeighter));
         Self { cache, replies }
     }
 
@@ -189,15 +188,15 @@ fn mark_stale_and_zero_ttls(mut answer: UpstreamAnswer, received_at: Instant) ->
 
 impl Weighter<UpstreamQuery, CachedReply> for ReplyWeighter {
     fn weight(&self, _: &UpstreamQuery, cached: &CachedReply) -> u64 {
-        u64::try_from(cached.bytes.len() + TYPICAL_REPLY_BYTES).unwrap_or(u64::MAX)
+        u64::try_from(cached.bytes.len() + ENTRY_OVERHEAD_BYTES).unwrap_or(u64::MAX)
     }
 }
 
 /// How long to wait for a server during an outage if a cached answer is available.
 const OUTAGE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Approximate size of a typical reply, also used as the per-entry overhead of the cache.
-const TYPICAL_REPLY_BYTES: usize = 256;
+/// The approximate memory that the cache needs for an entry, besides the reply.
+const ENTRY_OVERHEAD_BYTES: usize = 256;
 
 #[cfg(test)]
 pub(super) mod tests;

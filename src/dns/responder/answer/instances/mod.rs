@@ -513,7 +513,7 @@ fn push_additional_set(
 ) -> usize {
     sets.push(AdditionalSet {
         owner: OwnerName::Named(owner),
-        records: records.collect::<SmallVec<_>>(),
+        records: records.collect::<SmallVec<_, _>>(),
     });
     sets.len() - 1
 }
