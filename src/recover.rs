@@ -39,7 +39,7 @@ fn recover_from_file(
     for warning in archive.catalog.describe_unusable_queries() {
         output.print_diagnostic(&warning);
     }
-    let time = archive.meta.time().map(|time| format!(" of {time}")).unwrap_or_default();
+    let time = archive.meta.time().map_or_default(|time| format!(" of {time}"));
     let settings = archive.meta.recovery.clone();
     let warning = describe_lost_failovers(archive.catalog.failover_records().keys());
     let machine = recover_from_snapshot(archive, node, data_dir).map_err(to_cli_error)?;

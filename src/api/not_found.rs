@@ -30,7 +30,7 @@ pub(crate) async fn redirect_keeping_query(
     status: StatusCode,
     path: String,
 ) -> Response {
-    let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = request.uri().query().map_or_default(|query| format!("?{query}"));
     let location = [(header::LOCATION, path + &query)];
     drain_body_and_respond(request, (status, location).into_response()).await
 }

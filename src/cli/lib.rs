@@ -288,9 +288,8 @@ fn dispatch(
             return output.print_text(help::completion::SETUP_TEXT).map(|()| EXIT_SUCCESS);
         }
         CommandLine::Help(path) => {
-            let help = arguments::find_command(&tree, &path)
-                .map(help::render_command_help)
-                .unwrap_or_default();
+            let help =
+                arguments::find_command(&tree, &path).map_or_default(help::render_command_help);
             return output.print_text(help.trim_end()).map(|()| EXIT_SUCCESS);
         }
     };

@@ -159,7 +159,7 @@ impl Config {
     fn dns_json(&self) -> Value {
         json!({
             "DNSAddrs": self.dns_listen_urls(),
-            "DNSAltDomain": self.alt_domain.as_deref().map(|d| format!("{d}.")).unwrap_or_default(),
+            "DNSAltDomain": self.alt_domain.as_deref().map_or_default(|d| format!("{d}.")),
             "DNSAnswers": self.dns.answers.iter().collect::<BTreeMap<_, _>>(),
             "DNSAllowClients": self.dns_access.allowed,
             "DNSDenyClients": self.dns_access.denied,
@@ -309,7 +309,7 @@ fn format_duration(duration: Duration) -> String {
 }
 
 fn format_path(path: Option<&PathBuf>) -> String {
-    path.map(|path| path.display().to_string()).unwrap_or_default()
+    path.map_or_default(|path| path.display().to_string())
 }
 
 fn policy_name(policy: DefaultPolicy) -> &'static str {

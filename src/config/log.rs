@@ -193,4 +193,4 @@ fn read_log_rotation(root: &ConfigValue, file: Option<&LogPath>) -> LogRotation 
     }
 }
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);

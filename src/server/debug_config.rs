@@ -36,7 +36,7 @@ pub(crate) fn to_json(config: &Config, identity: &AgentIdentity) -> Value {
 /// Returns the settings that are derived from the node's identity and addresses.
 fn identity_and_address_settings(config: &Config, identity: &AgentIdentity) -> Value {
     let tcp_url = |ip: IpAddr, port: Option<u16>| {
-        port.map(|port| format!("tcp://{}", SocketAddr::new(ip, port))).unwrap_or_default()
+        port.map_or_default(|port| format!("tcp://{}", SocketAddr::new(ip, port)))
     };
     let advertised = identity.advertised;
     let bound = config.lan_bind_address();
@@ -82,7 +82,7 @@ fn services_and_checks_json(config: &Config) -> Value {
 
 fn service_json(service: &ServiceDefinition) -> Value {
     let tags: Vec<&str> = service.tags.iter().map(Tag::as_str).collect();
-    let address = service.address.as_ref().map(ToString::to_string).unwrap_or_default();
+    let address = service.address.as_ref().map_or_default(ToString::to_string);
     json!({
         "Address": address,
         "Checks": service.checks.iter().map(check_json).collect::<Vec<_>>(),
@@ -104,13 +104,13 @@ fn check_json(check: &CheckDefinition) -> Value {
     let ttl = check.probe.ttl().unwrap_or_default();
     json!({
         "ID": check.id.as_str(),
-        "Interval": format_duration(timing.map(|timing| timing.interval).unwrap_or_default()),
+        "Interval": format_duration(timing.map_or_default(|timing| timing.interval)),
         "Name": check.name,
         "Notes": check.notes,
         "ServiceID": check.service_id.as_ref().map_or("", ServiceId::as_str),
         "Status": check.initial_status.map_or("", |status| status.as_str()),
         "TTL": format_duration(ttl),
-        "Timeout": format_duration(timing.map(|timing| timing.timeout).unwrap_or_default()),
+        "Timeout": format_duration(timing.map_or_default(|timing| timing.timeout)),
         "Token": HIDDEN,
         "Type": check.probe.kind(),
     })

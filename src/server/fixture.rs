@@ -190,7 +190,7 @@ impl FixtureAgent {
 
     pub(crate) fn gossip_keys(&self) -> Vec<GossipKey> {
         let keyring = self.handle.members.apply_keyring_op_locally(&KeyringOperation::List);
-        keyring.map(|it| it.report.keys).unwrap_or_default()
+        keyring.map_or_default(|it| it.report.keys)
     }
 
     pub(crate) fn problems(&self) -> &ProblemExchange {

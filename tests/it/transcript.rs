@@ -165,7 +165,7 @@ impl TranscriptStep {
     /// Appends the step to `text` with its actual output. Expected lines that still match are
     /// preserved, to keep their placeholders.
     fn render(&self, printed: &[String], code: i32, text: &mut String) {
-        let first = self.command.first().map(String::as_str).unwrap_or_default();
+        let first = self.command.first().map_or_default(String::as_str);
         let mut lines = vec![format!("$ {first}")];
         lines.extend(self.command.iter().skip(1).cloned());
         if matches_expected(&self.expected_lines, printed) {

@@ -177,7 +177,7 @@ pub(crate) fn upsert_check(
                 || before.definition.probe == Probe::Maintenance)
     });
     let status = before.map(|check| check.status).or(definition.initial_status);
-    let output = before.map(|check| check.output.clone()).unwrap_or_default();
+    let output = before.map_or_default(|check| check.output.clone());
     let definition = reuse_arc_if_equal(before.map(|check| &check.definition), definition);
     let status = status.unwrap_or(HealthStatus::Critical);
     let has_passed_before = before.is_some_and(|check| check.has_passed_before);

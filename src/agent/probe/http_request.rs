@@ -63,7 +63,7 @@ impl ProbeRequest {
             .uri(path_and_query(&self.url))
             .body(self.body.clone())
             .map_err(|error| error.to_string())?;
-        let port = self.url.port().map(|port| format!(":{port}")).unwrap_or_default();
+        let port = self.url.port().map_or_default(|port| format!(":{port}"));
         let host =
             parse_header_value(&format!("{}{port}", self.url.host_str().unwrap_or_default()))?;
         message.headers_mut().clone_from(&self.headers);
@@ -156,7 +156,7 @@ fn build_headers(probe: &HttpProbe<'_>) -> Result<HeaderMap, String> {
 }
 
 fn path_and_query(url: &Url) -> String {
-    let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = url.query().map_or_default(|query| format!("?{query}"));
     format!("{}{query}", url.path())
 }
 

@@ -479,8 +479,8 @@ fn to_catalog_service(
 ) -> Service {
     Service {
         tags: tags.into(),
-        create_revision: before.map(|before| before.create_revision).unwrap_or_default(),
-        modify_revision: before.map(|before| before.modify_revision).unwrap_or_default(),
+        create_revision: before.map_or_default(|before| before.create_revision),
+        modify_revision: before.map_or_default(|before| before.modify_revision),
         ..definition.to_service()
     }
 }

@@ -174,4 +174,4 @@ fn parse_explain_request(call: &ApiCall) -> Result<ExplainRequest, ApiError> {
 
 const ORDINALS: [&str; 5] = ["second", "third", "fourth", "fifth", "sixth"];
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);

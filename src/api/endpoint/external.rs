@@ -147,7 +147,7 @@ fn build_node(
     let mut meta = stored.map_or_else(reservation, |it| it.meta.clone());
     meta.insert(EXTERNAL_NODE_META_KEY.to_owned(), "true".to_owned());
     Ok(NodeAttributes {
-        id: stored.map(|it| it.id.clone()).unwrap_or_default(),
+        id: stored.map_or_default(|it| it.id.clone()),
         address: address
             .ok_or_else(|| ApiError::invalid("a service on a new node needs an address"))?,
         tagged_addresses: stored.map_or_else(BTreeMap::new, |it| it.tagged_addresses.clone()),

@@ -67,7 +67,7 @@ async fn list_ca_roots(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let options = call.parse_cacheable_read_options(&api.options)?;
     let trusted_roots = |view: &View| {
         let now = api.services.backend.now();
-        view.pki().authority().map(|ca| roots_trusted_at(ca, now)).unwrap_or_default()
+        view.pki().authority().map_or_default(|ca| roots_trusted_at(ca, now))
     };
     // The catalog stores no revision for the CA. This substitute rises with a rotation, which adds
     // at most one root, with the end of trust in a root, and with a restore.

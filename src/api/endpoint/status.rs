@@ -19,7 +19,7 @@ pub(crate) fn routes() -> Routes {
 async fn get_leader(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.parse_read_options(&api.options)?;
     let leader = api.services.proposer.cluster_status().leader_address();
-    json(call.pretty, &leader.map(|address| address.to_string()).unwrap_or_default())
+    json(call.pretty, &leader.map_or_default(|address| address.to_string()))
 }
 
 /// Returns the RPC addresses of all Raft peers.

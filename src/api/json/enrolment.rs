@@ -158,7 +158,7 @@ pub(crate) struct MachineJson<'a> {
 
 impl<'a> MachineJson<'a> {
     pub(crate) fn new(machine: &'a Machine) -> Self {
-        let join_token_id = machine.join_token.map(join_token_id).unwrap_or_default();
+        let join_token_id = machine.join_token.map_or_default(join_token_id);
         Self {
             node: machine.node.as_str(),
             id: &machine.node_id,

@@ -77,7 +77,7 @@ pub(crate) struct AutopilotConfigJson {
 impl AutopilotConfigJson {
     /// Converts the stored configuration, or the defaults if `entry` is `None`.
     pub(crate) fn new(entry: Option<&AutopilotEntry>) -> Self {
-        let settings = entry.map(|entry| entry.settings.clone()).unwrap_or_default();
+        let settings = entry.map_or_default(|entry| entry.settings.clone());
         Self {
             cleanup_dead_servers: settings.cleanup_dead_servers,
             last_contact_threshold: GoDuration(settings.last_contact_threshold).to_string(),
@@ -87,8 +87,8 @@ impl AutopilotConfigJson {
             redundancy_zone_tag: settings.redundancy_zone_tag,
             disable_upgrade_migration: settings.disable_upgrade_migration,
             upgrade_version_tag: settings.upgrade_version_tag,
-            create_index: entry.map(|entry| entry.create_revision).unwrap_or_default(),
-            modify_index: entry.map(|entry| entry.modify_revision).unwrap_or_default(),
+            create_index: entry.map_or_default(|entry| entry.create_revision),
+            modify_index: entry.map_or_default(|entry| entry.modify_revision),
         }
     }
 }
@@ -179,7 +179,7 @@ impl AutopilotStateJson {
         let voters = health.servers.iter().filter(|server| server.voter);
         let voters: Vec<String> = voters.map(|server| server.id.clone()).collect();
         let leader = health.servers.iter().find(|server| server.leader);
-        let leader = leader.map(|server| server.id.clone()).unwrap_or_default();
+        let leader = leader.map_or_default(|server| server.id.clone());
         let servers = health.servers.into_iter().map(|server| {
             let status = match (server.leader, server.voter) {
                 (true, _) => "leader",

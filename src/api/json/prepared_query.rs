@@ -251,7 +251,7 @@ impl<'a> PreparedQueryJson<'a> {
         Self {
             id: query.id.as_str(),
             name: &query.name,
-            session: query.session.map(String::from).unwrap_or_default(),
+            session: query.session.map_or_default(String::from),
             token: if is_hidden { REDACTED_TOKEN } else { &query.token },
             template: QueryTemplateJson {
                 r#type: if query.is_template() { NAME_PREFIX_MATCH } else { "" },

@@ -215,7 +215,7 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
             )?
         },
         priority: map_err_to_invalid_input(priority, "Priority")?.unwrap_or_default(),
-        failback: object.get_optional_bool("Failback")?.map(Failback).unwrap_or_default(),
+        failback: object.get_optional_bool("Failback")?.map_or_default(Failback),
         locality: parse_locality(object)?,
         ports,
         socket_path: socket_path.to_owned(),

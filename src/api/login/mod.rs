@@ -162,7 +162,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long fetched keys are cached. A revoked key is accepted for at most this long, unless the
 /// provider is down or slow.
-const KEYS_AGE_MAX: Duration = Duration::from_secs(10 * 60);
+const KEYS_AGE_MAX: Duration = Duration::from_mins(10);
 
 /// Minimum interval between key fetches, even if tokens refer to unknown keys.
 const KEYS_REFETCH_INTERVAL: Duration = Duration::from_secs(1);

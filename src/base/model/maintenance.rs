@@ -117,7 +117,7 @@ impl MaintenanceTarget {
     #[must_use]
     pub fn disable_command(&self, kind: MaintenanceKind) -> String {
         let node = if kind == MaintenanceKind::Agent { None } else { self.node() };
-        let node = node.map(|node| format_flag("node", node.as_str())).unwrap_or_default();
+        let node = node.map_or_default(|node| format_flag("node", node.as_str()));
         let service = match self {
             Self::Node(_) => String::new(),
             Self::Instance(_, id) => format_flag("service", id.as_str()),

@@ -31,7 +31,7 @@ pub mod udp;
 /// Runs a system utility and returns its output, or an empty string if it cannot be started.
 fn utility_output(program: &str, args: &[&str]) -> String {
     let output = Command::new(program).args(args).stdin(Stdio::null()).output();
-    output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default()
+    output.map_or_default(|output| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 /// Selects an implementation where both compile everywhere. Unlike `#[cfg]`, a condition keeps the

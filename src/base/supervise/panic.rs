@@ -47,10 +47,8 @@ pub async fn catch_panic_async<T>(work: impl Future<Output = T>) -> Result<T, Ca
 /// return, and returns `None`. Otherwise returns the panic, which the hook must then report.
 #[must_use = "the caller must report the panic"]
 pub fn intercept_panic(info: &PanicHookInfo<'_>) -> Option<CaughtPanic> {
-    let panic = CaughtPanic::new(
-        info.payload(),
-        info.location().map(ToString::to_string).unwrap_or_default(),
-    );
+    let panic =
+        CaughtPanic::new(info.payload(), info.location().map_or_default(ToString::to_string));
     if CATCH_DEPTH.get() == 0 {
         return Some(panic);
     }

@@ -296,7 +296,7 @@ fn refusal(reason: impl Into<String>) -> TlsError {
 }
 
 /// 100 years. Trust in a CA ends by rotation, not by expiry.
-const AUTHORITY_LIFETIME: Duration = Duration::from_secs(36_525 * 24 * 3_600);
+const AUTHORITY_LIFETIME: Duration = Duration::from_hours(36_525 * 24);
 
 /// The number of retired CAs whose bridges are kept. rustls verifies at most 6 intermediates.
 const RETIRED_MAX: usize = 4;

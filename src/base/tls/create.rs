@@ -106,7 +106,7 @@ impl CertificateAuthority {
         validity: ValidityPeriod,
     ) -> Result<PemCertificate, TlsError> {
         let mut params = certificate_params(
-            subject.names.first().map(String::as_str).unwrap_or_default(),
+            subject.names.first().map_or_default(String::as_str),
             validity.now,
             validity.lifetime(),
         );

@@ -99,7 +99,7 @@ pub async fn diagnose_peer_connection(
     let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let chain = recorder.last_chain();
     if chain.is_empty() {
-        let reason = connected.err().map(|error| error.to_string()).unwrap_or_default();
+        let reason = connected.err().map_or_default(|error| error.to_string());
         let message =
             format!("it does not use TLS: {reason}. Does it have `cert_file` and `key_file`?");
         return Ok(vec![TlsFinding::new("connection", Err(message))]);

@@ -92,7 +92,7 @@ pub(crate) fn run(
     } else if zones_dir.is_none() {
         return Err(CliError::message("Must specify at least one config file or directory"));
     }
-    let mut loaded = zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
+    let mut loaded = zones_dir.as_deref().map_or_default(lictor_config::load_zones);
     let signed = signing.check_zones(&mut loaded);
     if flags.diff {
         outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone), &signed);

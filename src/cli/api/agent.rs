@@ -85,7 +85,7 @@ impl AgentMember {
 
     /// Returns the value of a tag, or `""` if the tag is missing.
     pub(crate) fn tag(&self, name: &str) -> &str {
-        self.tags.get(name).map(String::as_str).unwrap_or_default()
+        self.tags.get(name).map_or_default(String::as_str)
     }
 }
 

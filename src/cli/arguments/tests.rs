@@ -179,7 +179,7 @@ fn check(command_line: &str, rewritten: &Expect) {
         }
         Ok(other) => format!("{other:?}"),
         Err(error) => {
-            let hint = error.hint().map(|hint| format!(" ({hint})")).unwrap_or_default();
+            let hint = error.hint().map_or_default(|hint| format!(" ({hint})"));
             format!("{} {error}{hint}", error.exit_code())
         }
     };

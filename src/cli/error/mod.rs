@@ -121,7 +121,7 @@ impl CliError {
             Some(ContextValue::String(text)) => Some(text.clone()),
             _ => None,
         };
-        let reason = error.source().map(|source| format!(": {source}")).unwrap_or_default();
+        let reason = error.source().map_or_default(|source| format!(": {source}"));
         match (context_string(ContextKind::InvalidValue), context_string(ContextKind::InvalidArg)) {
             (Some(value), Some(argument)) => {
                 let flag = argument.split([' ', '=']).next().unwrap_or_default();

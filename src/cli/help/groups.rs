@@ -9,7 +9,7 @@ pub(crate) fn with_command_groups(root: clap::Command) -> clap::Command {
         lines.push(format!("\n{heading}:"));
         for name in *names {
             let about = root.find_subcommand(name).and_then(clap::Command::get_about);
-            let about = about.map(ToString::to_string).unwrap_or_default();
+            let about = about.map_or_default(ToString::to_string);
             lines.push(format!("  {name:width$}  {about}"));
         }
     }

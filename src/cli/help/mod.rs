@@ -105,7 +105,7 @@ pub(super) fn without_connection_flags(command: &clap::Command) -> clap::Command
 ///
 /// Each line that contains `"lictor "` is an example.
 pub(super) fn with_examples_and_notes(command: clap::Command) -> clap::Command {
-    let command_notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let command_notes = command.get_after_help().map_or_default(ToString::to_string);
     let (examples, command_notes): (Vec<&str>, Vec<&str>) =
         command_notes.lines().partition(|line| line.contains("lictor "));
     let examples = examples.join("\n  ");

@@ -44,7 +44,7 @@ fn every_command_has_two_valid_examples() {
             continue;
         }
         let name = command.get_display_name().unwrap_or_default().replace('-', " ");
-        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let help = command.get_after_help().map_or_default(ToString::to_string);
         let examples =
             help.lines().filter(|line| line.starts_with("  ") && line.contains("lictor "));
         let examples: Vec<&str> = examples.collect();

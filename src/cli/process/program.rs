@@ -85,7 +85,7 @@ fn reject_shell_syntax(first: &OsStr, words: &[OsString]) -> Result<(), CliError
 
 /// Returns the first word of a command, or `sh` if that is not a plain path, as in `KEY=secret job`.
 fn program_name(words: &[OsString]) -> String {
-    let first = words.first().map(|word| word.to_string_lossy()).unwrap_or_default();
+    let first = words.first().map_or_default(|word| word.to_string_lossy());
     let name = first.split([' ', '\t', '\n', ';']).find(|it| !it.is_empty());
     let is_path = |name: &&str| name.chars().all(|it| it.is_alphanumeric() || "/._-+".contains(it));
     name.filter(is_path).unwrap_or("sh").to_owned()

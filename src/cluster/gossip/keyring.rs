@@ -64,7 +64,7 @@ impl Keyring {
         sends_plain: bool,
         file: Option<PathBuf>,
     ) -> Self {
-        let persisted = file.as_deref().map(key_file::load_keys).unwrap_or_default();
+        let persisted = file.as_deref().map_or_default(key_file::load_keys);
         if let Some(file) = &file
             && !persisted.is_empty()
             && !persisted.contains(key)

@@ -34,8 +34,8 @@ impl Default for GossipTiming {
             gossip_period: Duration::from_millis(200),
             sync_period: Duration::from_secs(30),
             reconnect_period: Duration::from_secs(1),
-            failed_retention: Duration::from_secs(72 * 3_600),
-            left_retention: Duration::from_secs(24 * 3_600),
+            failed_retention: Duration::from_hours(72),
+            left_retention: Duration::from_hours(24),
         }
     }
 }

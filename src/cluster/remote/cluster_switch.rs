@@ -129,7 +129,7 @@ impl CatalogCache {
     /// Returns whether the servers know all of this agent's tokens, or `None` without a leader.
     async fn check_own_tokens(&self) -> Option<bool> {
         let required = self.shared.own_tokens.get().filter(|it| it.are_required);
-        let tokens = required.map(|it| (it.list)()).unwrap_or_default();
+        let tokens = required.map_or_default(|it| (it.list)());
         let known = tokens.iter().map(|secret| (ExcerptKey::Token(*secret), Revision(0))).collect();
         let request = SubscribeRequest { known, ..SubscribeRequest::default() };
         let response = self.fetch_changes(&request).await.ok();

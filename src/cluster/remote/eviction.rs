@@ -103,7 +103,7 @@ impl CatalogCacheState {
         unused_since: Now,
         shared: &CatalogCacheInner,
     ) -> Vec<ExcerptKey> {
-        let mut tokens = shared.own_tokens.get().map(|it| (it.list)()).unwrap_or_default();
+        let mut tokens = shared.own_tokens.get().map_or_default(|it| (it.list)());
         // DNS uses the anonymous token if no other is configured.
         tokens.push(SecretHash::from_secret(ANONYMOUS_SECRET));
         let mut keys = self.excerpts.least_recently_used(unused_since);

@@ -338,8 +338,7 @@ fn report_if_script_disabled(
     if is_allowed || !check.probe.runs_user_program() {
         return;
     }
-    let of_service =
-        check.service_id.as_ref().map(|id| format!(" of service `{id}`")).unwrap_or_default();
+    let of_service = check.service_id.as_ref().map_or_default(|id| format!(" of service `{id}`"));
     let text = format!(
         "check `{}`{of_service} runs a program, and scripts are disabled on this agent",
         check.id

@@ -394,8 +394,8 @@ pub fn probe_to_json(probe: &Probe) -> Json {
         }
         Probe::Script { args, timing } => with_timing_fields(json!({ "Args": args }), *timing),
         Probe::Alias { node, service } => json!({
-            "AliasNode": node.as_ref().map(NodeName::as_str).unwrap_or_default(),
-            "AliasService": service.as_ref().map(ServiceId::as_str).unwrap_or_default(),
+            "AliasNode": node.as_ref().map_or_default(NodeName::as_str),
+            "AliasService": service.as_ref().map_or_default(ServiceId::as_str),
         }),
     }
 }

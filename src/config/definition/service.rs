@@ -65,7 +65,7 @@ pub(crate) fn read_service(
         enable_tag_override: read::get_bool(value, "enable_tag_override").unwrap_or(false),
         mesh: read_service_mesh_config(diagnostics, value, &name),
         priority: read_priority(diagnostics, value, &name),
-        failback: read::get_bool(value, "failback").map(Failback).unwrap_or_default(),
+        failback: read::get_bool(value, "failback").map_or_default(Failback),
         locality: read_locality(diagnostics, value),
         ports,
         socket_path: read_socket_path(diagnostics, value),

@@ -151,7 +151,7 @@ fn parse_update_permission(
 }
 
 pub(crate) fn labeled_blocks<'v>(object: &'v ConfigValue, key: &str) -> &'v [ConfigField] {
-    object.get(key).map(ConfigValue::fields).unwrap_or_default()
+    object.get(key).map_or_default(ConfigValue::fields)
 }
 
 /// Parses each string of a list with `read`, skipping empty strings.

@@ -308,10 +308,10 @@ const WAN_KEYS: JoinKeyNames = JoinKeyNames {
 };
 
 /// Consul's default for how long a failed member is remembered.
-const RECONNECT_DEFAULT: Duration = Duration::from_secs(72 * 3_600);
+const RECONNECT_DEFAULT: Duration = Duration::from_hours(72);
 
 /// The minimum `reconnect_timeout`.
-const RECONNECT_MIN: Duration = Duration::from_secs(8 * 3_600);
+const RECONNECT_MIN: Duration = Duration::from_hours(8);
 
 #[cfg(test)]
 mod tests {

@@ -183,7 +183,7 @@ impl<'a> TlsLayers<'a> {
     }
 
     fn get_str(&self, key: &str) -> &'a str {
-        self.find_block_with_key(key).map(|object| read::get_str(object, key)).unwrap_or_default()
+        self.find_block_with_key(key).map_or_default(|object| read::get_str(object, key))
     }
 
     fn get_path(&self, key: &str) -> Option<PathBuf> {

@@ -133,6 +133,6 @@ impl SettingValue for Option<PathBuf> {
     }
 
     fn to_json(&self) -> serde_json::Value {
-        self.as_ref().map(|path| path.display().to_string()).unwrap_or_default().into()
+        self.as_ref().map_or_default(|path| path.display().to_string()).into()
     }
 }

@@ -234,7 +234,7 @@ fn rrsigs_covering_type<'z>(
     owner: &Name,
     ttl: Ttl,
 ) -> impl Iterator<Item = ProofRecord<'z>> {
-    let all = sets.get(RecordType::RRSIG).map(Rrset::data).unwrap_or_default();
+    let all = sets.get(RecordType::RRSIG).map_or_default(Rrset::data);
     let covering =
         all.iter().filter(move |data| field::type_covered(data) == Some(record_type.into()));
     covering.map(move |data| ProofRecord { owner: owner.clone(), ttl, data })

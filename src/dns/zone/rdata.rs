@@ -62,7 +62,7 @@ pub fn lowercase_rdata_names(type_code: u16, wire: &[u8]) -> Vec<u8> {
 fn fields_through_last_name(type_code: u16) -> &'static [RdataField] {
     let fields = match type_code {
         MD | MF => &[RdataField::Name],
-        _ => layout::find_by_type_code(type_code).map(|layout| layout.fields).unwrap_or_default(),
+        _ => layout::find_by_type_code(type_code).map_or_default(|layout| layout.fields),
     };
     let last = fields.iter().rposition(|field| *field == RdataField::Name);
     last.and_then(|last| fields.get(..=last)).unwrap_or_default()

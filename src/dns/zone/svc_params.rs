@@ -201,7 +201,7 @@ fn encode_value(
             format!("`{}` should be {expected}", token::abbreviate_token(token.raw)),
         )
     };
-    let text = value.map(|value| value.raw).unwrap_or_default();
+    let text = value.map_or_default(|value| value.raw);
     let items = || text.split(',');
     let mut bytes = Vec::new();
     match key {
@@ -285,8 +285,8 @@ fn check_mandatory_keys(
     values: &BTreeMap<u16, Vec<u8>>,
     offset: u32,
 ) -> Result<(), ZoneSyntaxError> {
-    let mandatory = values.get(&MANDATORY).map(Vec::as_slice).unwrap_or_default();
-    for key in mandatory.chunks_exact(2) {
+    let mandatory = values.get(&MANDATORY).map_or_default(Vec::as_slice);
+    for key in mandatory.as_chunks::<2>().0 {
         let key = key.iter().fold(0_u16, |key, byte| key << 8 | u16::from(*byte));
         if !values.contains_key(&key) {
             let name = key_name(key);

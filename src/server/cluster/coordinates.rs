@@ -178,6 +178,6 @@ mod tests {
     #[test]
     fn update_period_grows_with_pool_size() {
         assert_eq!([1, 960].map(min_update_interval), [PERIOD_MIN; 2]);
-        assert_eq!(min_update_interval(64_000), Duration::from_secs(960));
+        assert_eq!(min_update_interval(64_000), Duration::from_mins(16));
     }
 }

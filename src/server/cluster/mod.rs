@@ -311,8 +311,7 @@ impl ClusterService {
         }
         let pool = lan_pool.clone();
         let main_loop = requests.clone();
-        let own_peers =
-            backend.raft().map(|_| catalog.proposer.cluster_status().peers).unwrap_or_default();
+        let own_peers = backend.raft().map_or_default(|_| catalog.proposer.cluster_status().peers);
         group.spawn("release of the cluster", || refuse_old_cluster(pool, own_peers, main_loop));
         if let Some(raft) = backend.raft().cloned() {
             let handler = DivergenceHandler::new(context, &raft);

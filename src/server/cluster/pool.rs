@@ -131,7 +131,7 @@ impl PoolHandle {
     /// remove them from the catalog and from Raft, like any other member that has left.
     pub(crate) fn members_including_pruned(&self) -> Arc<Vec<Member>> {
         let mut members = self.members();
-        let mut pruned = self.pool.as_ref().map(GossipPool::pruned_members).unwrap_or_default();
+        let mut pruned = self.pool.as_ref().map_or_default(GossipPool::pruned_members);
         // The two lists are published one after the other.
         pruned.retain(|it| members.iter().all(|member| member.name != it.name));
         if !pruned.is_empty() {
@@ -147,7 +147,7 @@ impl PoolHandle {
 
     /// Returns members that are alive, but that this agent reaches over neither UDP nor TCP.
     pub(crate) fn unreachable_members(&self) -> Vec<(NodeName, SocketAddr)> {
-        self.pool.as_ref().map(GossipPool::unreachable_members).unwrap_or_default()
+        self.pool.as_ref().map_or_default(GossipPool::unreachable_members)
     }
 
     /// Waits until there is an unreachable member. Returns false without gossip.
@@ -195,7 +195,7 @@ impl PoolHandle {
 
     /// Returns the known network coordinates of the WAN pool's members.
     pub(crate) fn coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
-        self.pool.as_ref().map(GossipPool::peer_coordinates).unwrap_or_default()
+        self.pool.as_ref().map_or_default(GossipPool::peer_coordinates)
     }
 
     /// Returns `true` for the LAN pool. For the WAN pool, returns whether it has members from more
@@ -285,7 +285,7 @@ impl PoolHandle {
 
     /// Returns the `retry_join` hosts whose gossip key has prevented the latest attempt to join.
     pub(crate) fn hosts_with_other_key(&self) -> Vec<IpAddr> {
-        self.join_error().map(|error| error.hosts_with_other_key).unwrap_or_default()
+        self.join_error().map_or_default(|error| error.hosts_with_other_key)
     }
 
     /// Records why the servers refuse this machine's key. Returns whether that has changed.
@@ -382,7 +382,7 @@ impl PoolHandle {
     }
 
     pub(crate) fn recently_joined(&self) -> Vec<SocketAddr> {
-        self.pool.as_ref().map(GossipPool::recently_joined).unwrap_or_default()
+        self.pool.as_ref().map_or_default(GossipPool::recently_joined)
     }
 
     pub(crate) async fn request_callback(
@@ -487,7 +487,7 @@ impl PoolHandle {
     /// Returns this agent's gossip keys, with the primary key first.
     pub(crate) fn keys(&self) -> Vec<GossipKey> {
         let listed = self.apply_keyring_op_locally(&KeyringOperation::List);
-        listed.map(|it| it.report.keys).unwrap_or_default()
+        listed.map_or_default(|it| it.report.keys)
     }
 
     /// Returns the gossip keys of a member, or none if it does not respond.

@@ -169,7 +169,7 @@ fn merge_changes(
     all.sort_by_key(|it| (it.catalog.is_none(), it.members.since));
     let catalog_since = all.iter().filter_map(|it| Some(it.catalog.as_ref()?.since)).min();
     let since = catalog_since.max(all.first().map(|it| it.members.since)).unwrap_or_default();
-    let longest_since = all.first().map(|it| it.members.since).unwrap_or_default();
+    let longest_since = all.first().map_or_default(|it| it.members.since);
     let local_ids: BTreeSet<&str> = checks.entries.iter().map(|entry| entry.id.as_str()).collect();
     let is_known_locally = |entry: &RecentChange| {
         entry.kind == ChangeSubject::Check

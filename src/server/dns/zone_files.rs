@@ -56,7 +56,7 @@ impl ZoneFiles {
             return Self { signing_count, ..Self::default() };
         }
         self.update_on_blocking_thread(move |previous| {
-            let loaded = dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
+            let loaded = dir.as_deref().map_or_default(lictor_config::load_zones);
             let to_sign = loaded.zones.iter().filter(|(_, zone)| signing.has_zone(zone));
             if to_sign.flat_map(|(_, zone)| zone.rrsets()).count() <= rrsets_max {
                 let previous = Self { signing_count, ..previous.clone() };

@@ -91,7 +91,7 @@ impl HttpListener {
     /// Returns the address for display, such as `127.0.0.1:8500` or `unix:///path`.
     pub(crate) fn display_address(&self) -> String {
         let address = |listener: &TcpListener| {
-            listener.local_addr().map(|address| address.to_string()).unwrap_or_default()
+            listener.local_addr().map_or_default(|address| address.to_string())
         };
         match self {
             Self::Tcp(listener) => address(listener),

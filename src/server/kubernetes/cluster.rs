@@ -229,7 +229,7 @@ impl<'a> ClusterSync<'a> {
                 Command::Transact(Transaction { operations }),
             );
             if let Reply::Aborted(failures) = reply.await.map_err(|error| error.to_string())? {
-                return Err(failures.first().map(|it| it.conflict.to_string()).unwrap_or_default());
+                return Err(failures.first().map_or_default(|it| it.conflict.to_string()));
             }
         }
         Ok(())

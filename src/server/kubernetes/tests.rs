@@ -28,10 +28,9 @@ fn objects_map_to_the_expected_instances() {
         }
         for key in inventory.services.keys() {
             let mapped = map_service(&config.kubernetes[0], &inventory, key, None, &|_| Ok(()));
-            writeln!(text, "{key}{}", mapped.error.map(|it| format!(": {it}")).unwrap_or_default())
-                .unwrap();
+            writeln!(text, "{key}{}", mapped.error.map_or_default(|it| format!(": {it}"))).unwrap();
             for (id, (readiness, service)) in mapped.instances {
-                let definition = service.as_ref().map(describe).unwrap_or_default();
+                let definition = service.as_ref().map_or_default(describe);
                 writeln!(text, "  {id} {readiness:?}{definition}").unwrap();
             }
         }
@@ -43,7 +42,7 @@ fn describe(
     Service { name, tags, meta, port, ports, weights, priority, locality, .. }: &Service,
 ) -> String {
     let ports: Vec<_> = ports.iter().map(|it| (&it.name, it.port)).collect();
-    let locality = locality.as_ref().map(|it| format!(" in {it}")).unwrap_or_default();
+    let locality = locality.as_ref().map_or_default(|it| format!(" in {it}"));
     let weight = weights.passing;
     let priority = priority.0;
     format!(

@@ -74,7 +74,7 @@ pub(crate) fn print_ready_line(http: &[String], dns: &[SocketAddr], ui: &UiSetti
 pub(crate) fn print_first_steps(token_file: &Path, http: &[String]) {
     let origin = http.iter().find_map(|it| browser_origin(it)).or_else(|| http.first().cloned());
     let origin = origin.filter(|it| it != "http://127.0.0.1:8500");
-    let flag = origin.map(|it| format_flag("http-addr", &it)).unwrap_or_default();
+    let flag = origin.map_or_default(|it| format_flag("http-addr", &it));
     let path = std::path::absolute(token_file).unwrap_or_else(|_| token_file.to_owned());
     let path = path.to_string_lossy();
     print_and_flush_stdout(&format!(

@@ -220,8 +220,7 @@ fn summarize_config_files(
 ) -> Result<ConfigOutline, String> {
     let (LoadedConfig { config, mut outline, .. }, _) =
         load_config_and_certificates(sources, running)?;
-    let mut loaded =
-        config.settings.zones_dir.as_deref().map(lictor_config::load_zones).unwrap_or_default();
+    let mut loaded = config.settings.zones_dir.as_deref().map_or_default(lictor_config::load_zones);
     let signed = config.dns_signing.check_zones(&mut loaded);
     if loaded.errors().next().is_some() {
         return Err(ConfigLoadError { errors: loaded.errors().cloned().collect() }.to_string());

@@ -64,7 +64,7 @@ impl Simulation {
             (NodeAction::Lossy, _) => self.servers.net.make_lossy(hosts.ip(host)),
             (NodeAction::Narrow, _) => self.servers.net.make_narrow(hosts.ip(host)),
             (NodeAction::DropLargePackets, _) => {
-                self.servers.net.drop_large_packets(hosts.ip(host))
+                self.servers.net.drop_large_packets(hosts.ip(host));
             }
             (NodeAction::Clone, Some(process)) => self.start_clone(host, &process.machine),
             (NodeAction::Rehearse, Some(process)) => self.start_rehearsal(host, &process.machine),

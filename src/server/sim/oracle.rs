@@ -154,7 +154,7 @@ fn check_indexes_never_decrease(history: &[ClientOperation], violations: &mut Ve
         };
         let is_write = operation.kind.is_write();
         if before.is_some_and(|(before, _)| index < before || (is_write && index == before)) {
-            let before = before.map(|(_, other)| other.to_string()).unwrap_or_default();
+            let before = before.map_or_default(|(_, other)| other.to_string());
             violations.push(format!("{problem}: {before}; {operation}"));
         }
         observed.record_if_highest_index(index, operation);

@@ -65,7 +65,7 @@ pub(super) async fn wait_for_real_problem(hosts: &Hosts) -> String {
 
 fn find_real_problem(hosts: &Hosts) -> Option<String> {
     hosts.running().iter().find_map(|handle| {
-        let cluster = handle.agent.raft().map(RaftNode::cluster_status).unwrap_or_default();
+        let cluster = handle.agent.raft().map_or_default(RaftNode::cluster_status);
         if let Some((server, finding)) = cluster.findings_of_leader().next() {
             return Some(format!("the leader finds that {}: {finding}", server.node));
         }

@@ -88,7 +88,7 @@ impl DualStackBinder {
                 // retry with a new port.
                 Err(_) if address.port() == 0 && tries < super::BIND_TRIES_MAX => tries += 1,
                 Err(error) => {
-                    let cause = error.source().map(ToString::to_string).unwrap_or_default();
+                    let cause = error.source().map_or_default(ToString::to_string);
                     let bound = SocketAddr::new(address.ip(), port);
                     self.warnings.push(format!("{error}: {cause}; listening only on {bound}"));
                     return Ok(vec![first]);

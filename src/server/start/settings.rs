@@ -124,8 +124,8 @@ pub(crate) fn configured_services_and_checks(
     FileDefinitions {
         services: config.services.clone(),
         checks: config.checks.clone(),
-        service_token: service_token.map(|it| it.as_str().to_owned()).unwrap_or_default(),
-        container_token: config.containers.as_ref().map(|it| it.token.clone()).unwrap_or_default(),
+        service_token: service_token.map_or_default(|it| it.as_str().to_owned()),
+        container_token: config.containers.as_ref().map_or_default(|it| it.token.clone()),
         node_meta: config.node_meta.clone(),
         discard_check_output: config.settings.discard_check_output,
     }

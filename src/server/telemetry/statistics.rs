@@ -159,7 +159,7 @@ impl StatsCollector<'_> {
             ("bootstrap", self.handle.identity.is_bootstrap.to_string()),
             ("known_datacenters", self.datacenter_count().to_string()),
             ("leader", self.cluster.is_leader.to_string()),
-            ("leader_addr", leader.map(|address| address.to_string()).unwrap_or_default()),
+            ("leader_addr", leader.map_or_default(|address| address.to_string())),
             ("server", self.handle.datacenters.is_some().to_string()),
         ];
         // As in Consul, only a client agent has this line.

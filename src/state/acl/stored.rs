@@ -336,8 +336,7 @@ impl AclIdentities {
         });
         let templated = self.templated.iter().map(|policy| {
             let template = PolicyTemplate::from_name_or_id(&policy.template);
-            let rules =
-                template.map(|template| template.generate_rules(&policy.name)).unwrap_or_default();
+            let rules = template.map_or_default(|template| template.generate_rules(&policy.name));
             build_identity_policy(&policy.template, rules, policy.datacenters.clone())
         });
         services.chain(nodes).chain(templated)

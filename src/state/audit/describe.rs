@@ -426,7 +426,7 @@ fn describe_permissions(catalog: &Catalog, command: &Command) -> Option<Describe
 }
 
 fn describe_join_token(action: &'static str, token: Option<&JoinToken>) -> DescribedChange {
-    let id = token.map(JoinToken::id).unwrap_or_default();
+    let id = token.map_or_default(JoinToken::id);
     let category = enrolment_category(token.is_some_and(|it| it.is_server));
     DescribedChange::new(category, AuditedChange::new(AuditKind::Enrolment, action, id))
 }

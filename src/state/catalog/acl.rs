@@ -214,7 +214,7 @@ impl Catalog {
         TokenGrants {
             accessor: token.accessor.clone(),
             policies,
-            rules: legacy.map(|legacy| legacy.rules.clone()).unwrap_or_default(),
+            rules: legacy.map_or_default(|legacy| legacy.rules.clone()),
             is_management: legacy.is_some_and(|legacy| legacy.is_management),
             expires: token.expires,
         }

@@ -319,7 +319,7 @@ impl Catalog {
     /// Returns the stored autopilot configuration, or the defaults if none is stored.
     #[must_use]
     pub fn autopilot_settings(&self) -> AutopilotConfig {
-        self.autopilot().map(|entry| entry.settings.clone()).unwrap_or_default()
+        self.autopilot().map_or_default(|entry| entry.settings.clone())
     }
 
     /// Returns the backup chunks uploaded so far for an unfinished restore, if there is one.

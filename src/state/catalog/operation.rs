@@ -261,7 +261,7 @@ impl fmt::Display for TxnConflict {
                 write!(out, "failed to check session, key {key:?} doesn't exist")
             }
             Self::HolderDiffers { key, found, wanted } => {
-                let format_id = |id: &Option<SessionId>| id.map(String::from).unwrap_or_default();
+                let format_id = |id: &Option<SessionId>| id.map_or_default(String::from);
                 let found = format_id(found);
                 let wanted = format_id(wanted);
                 write!(

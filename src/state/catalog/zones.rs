@@ -33,7 +33,7 @@ impl DynamicZone {
     /// Returns the records of `name`, which must be lowercase.
     #[must_use]
     pub fn records_at(&self, name: &str) -> &[ZoneRecord] {
-        self.names.get(name).map(AsRef::as_ref).unwrap_or_default()
+        self.names.get(name).map_or_default(AsRef::as_ref)
     }
 
     /// Replaces all records of a name.

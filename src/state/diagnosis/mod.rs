@@ -397,7 +397,7 @@ fn find_flapping_checks(evidence: &ClusterEvidence<'_>, acl: &Authorizer) -> Vec
         evidence.view.node(node.folded())?.checks.get(&CheckId::new(id).ok()?)?;
         service.as_ref().is_none_or(|it| acl.can_read_service(it)).then(|| Problem {
             kind: ProblemKind::Flapping,
-            service: service.as_ref().map(ToString::to_string).unwrap_or_default(),
+            service: service.as_ref().map_or_default(ToString::to_string),
             check: id.clone(),
             ..Problem::node_warning(node.as_str(), &line.text)
         })
@@ -420,7 +420,7 @@ const RETURN_TIME: Duration = Duration::from_secs(3);
 
 const FLAP_PERIOD: Duration = Duration::from_secs(3_600);
 
-const DEPARTURE_PERIOD: Duration = Duration::from_secs(24 * 3_600);
+const DEPARTURE_PERIOD: Duration = Duration::from_hours(24);
 
 const NAMES_LISTED_MAX: usize = 3;
 

@@ -298,7 +298,7 @@ impl<'z> Reference<'z> {
         }
         let spelled = spell(&name[name.len() - cut.len()..]);
         let mut text = format!("refer {spelled}{}\n", show_set(ns));
-        text += &ds.map(show_set).unwrap_or_default();
+        text += &ds.map_or_default(show_set);
         for server in ns.data().iter().filter_map(target) {
             for kind in [RecordType::A, RecordType::AAAA] {
                 if let Some(set) = self.of(&fold(&server), kind) {

@@ -86,7 +86,7 @@ impl ApiState {
             let page = number("continue=").unwrap_or(0);
             let mut rest = latest.values().filter(|it| it["type"] != "DELETED").skip(page);
             let items = rest.next().map(|it| [&it["object"]]);
-            let next = rest.next().map(|_| (page + 1).to_string()).unwrap_or_default();
+            let next = rest.next().map_or_default(|_| (page + 1).to_string());
             let metadata =
                 json!({"resourceVersion": self.events.len().to_string(), "continue": next});
             write_chunk(&stream, &json!({"metadata": metadata, "items": items}).to_string());

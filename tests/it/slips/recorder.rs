@@ -57,7 +57,7 @@ fn serve(
         let target = format!("{path}?{query}&token={token}");
         let (status, head, body) = http_exchange(agent, method, &target, &body);
         let index = head.lines().find(|it| it.to_lowercase().starts_with("x-consul-index"));
-        (status, index.map(|line| format!("{line}\r\n")).unwrap_or_default(), body)
+        (status, index.map_or_default(|line| format!("{line}\r\n")), body)
     } else {
         let names: Vec<_> = query.split('&').filter_map(|it| it.split('=').next()).collect();
         writes.lock().unwrap().push(format!("{method} {path}?{}", names.join("&")));

@@ -73,7 +73,7 @@ fn details(container: &Value) -> ContainerDetails {
 }
 
 fn format_service(service: &ServiceDefinition) -> String {
-    let address = service.address.as_ref().map(ToString::to_string).unwrap_or_default();
+    let address = service.address.as_ref().map_or_default(ToString::to_string);
     let mut parts = vec![format!("  {} {} {address}:{}", service.id, service.name, service.port)];
     parts.extend(service.tags.iter().map(|tag| format!("#{tag}")));
     let own_meta = service.meta.iter().filter(|(key, _)| !key.contains('-'));

@@ -74,7 +74,7 @@ fn jitter_factor_for_cluster_size(node_count: usize) -> u32 {
         return 1;
     }
     // ceil(log2(n)) is the number of bits of n − 1.
-    let bits = usize::BITS - (node_count - 1).leading_zeros();
+    let bits = (node_count - 1).bit_width();
     bits - 7 + 1
 }
 

@@ -148,7 +148,7 @@ pub(super) fn format_token_name(method: &AuthMethod, identity: &VerifiedIdentity
         _ => identity.field_value(variable).to_owned(),
     };
     let template = BindNameTemplate::parse(&method.token_name_format);
-    let mut name = template.map(|template| template.substitute(lookup)).unwrap_or_default();
+    let mut name = template.map_or_default(|template| template.substitute(lookup));
     let end = (0..=TOKEN_NAME_BYTES_MAX).rfind(|end| name.is_char_boundary(*end));
     name.truncate(end.unwrap_or(0));
     name

@@ -246,8 +246,7 @@ fn render_with_placeholders(verifier: &LoginVerifier, text: &str) -> Result<Stri
 fn render_for_login(verifier: &LoginVerifier, text: &str, identity: &VerifiedIdentity) -> String {
     BindNameTemplate::parse(text)
         .filter(|it| it.variables().all(|variable| verifier.provides_identity_field(variable)))
-        .map(|it| it.render(|variable| identity.field_value(variable)))
-        .unwrap_or_default()
+        .map_or_default(|it| it.render(|variable| identity.field_value(variable)))
 }
 
 /// Parses a binding rule's selector. An empty selector matches every identity.

@@ -162,7 +162,7 @@ impl ServerHealthContext<'_> {
             name: peer.node.as_str().to_owned(),
             address: peer.address.to_string(),
             serf_status: member.map_or("none", |member| member.status.as_str()),
-            version: build.map(|build| build.trim_end_matches(':').to_owned()).unwrap_or_default(),
+            version: build.map_or_default(|build| build.trim_end_matches(':').to_owned()),
             leader: cluster.leader == Some(peer.id),
             last_contact: report
                 .as_ref()

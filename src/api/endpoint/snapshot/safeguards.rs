@@ -52,7 +52,7 @@ pub(super) fn validate_foreign_restore(
         .or_else(|| find_lost_token(view, incoming, since, caller));
     let Some(own_data) = own_data else { return Ok(()) };
     let datacenter = archive.provenance.datacenter.as_ref();
-    let datacenter = datacenter.map(|name| format!(" (datacenter {name:?})")).unwrap_or_default();
+    let datacenter = datacenter.map_or_default(|name| format!(" (datacenter {name:?})"));
     Err(refusal(&format!(
         "this snapshot is from another cluster{datacenter}, and this cluster has data of its own, \
          such as {own_data}. Check the agent's address"

@@ -181,7 +181,7 @@ fn key_fetch_error(
 }
 
 /// How long cached keys remain usable while the provider is down.
-const KEYS_STALE_MAX: Duration = Duration::from_secs(24 * 3_600);
+const KEYS_STALE_MAX: Duration = Duration::from_hours(24);
 
 /// How long after the start of a refresh the expired keys are used again. A responsive provider
 /// answers sooner, so that no login succeeds with a key that it has revoked.

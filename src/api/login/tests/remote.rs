@@ -102,7 +102,7 @@ async fn serve_connection(
     let path = head.split(' ').nth(1).unwrap().to_owned();
     let authorization = head.lines().find_map(|line| line.strip_prefix("authorization: "));
     let authorization =
-        authorization.map(|authorization| format!(" as {authorization}")).unwrap_or_default();
+        authorization.map_or_default(|authorization| format!(" as {authorization}"));
     requests.lock().push(format!("{path}{authorization} {body}").trim().to_owned());
     let find_response = || responses.lock().get(&path).cloned();
     while find_response() == Some(json!(HANG)) {

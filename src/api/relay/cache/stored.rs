@@ -65,7 +65,7 @@ impl StoredResponse {
             status: head.status,
             headers: headers.collect(),
             body: body.into_boxed_slice().into(),
-            reservation: reservation.as_ref().map(Arc::downgrade).unwrap_or_default().into(),
+            reservation: reservation.as_ref().map_or_default(Arc::downgrade).into(),
         };
         Ok(Ok((stored, reservation)))
     }

@@ -89,7 +89,7 @@ impl QueryParams {
 
     /// Parses `?since`, which is 24 hours ago by default.
     pub(crate) fn parse_since(&self) -> Result<PastTime, ApiError> {
-        Ok(self.parse_time("since")?.unwrap_or(PastTime::Ago(Duration::from_secs(24 * 3_600))))
+        Ok(self.parse_time("since")?.unwrap_or(PastTime::Ago(Duration::from_hours(24))))
     }
 
     pub(crate) fn parse_time(&self, name: &str) -> Result<Option<PastTime>, ApiError> {

@@ -6,14 +6,14 @@ use std::time::Duration;
 pub const JOIN_TOKENS_MAX: usize = 10_000;
 
 /// How long a join token is stored after it expires, so that a late machine gets a precise error.
-pub const JOIN_TOKEN_RETENTION: Duration = Duration::from_secs(7 * 24 * 3_600);
+pub const JOIN_TOKEN_RETENTION: Duration = Duration::from_hours(7 * 24);
 
 /// Minimum of the `certificate_ttl` setting.
 pub const CERTIFICATE_TTL_MIN: Duration = Duration::from_secs(10);
 
 /// Default of the `certificate_ttl` setting.
-pub const CERTIFICATE_TTL_DEFAULT: Duration = Duration::from_secs(72 * 3_600);
+pub const CERTIFICATE_TTL_DEFAULT: Duration = Duration::from_hours(72);
 
 /// Maximum of the `certificate_ttl` setting. A removed machine's key stays revoked for at least
 /// this long, so that all of its certificates expire first.
-pub const CERTIFICATE_TTL_MAX: Duration = Duration::from_secs(720 * 3_600);
+pub const CERTIFICATE_TTL_MAX: Duration = Duration::from_hours(720);

@@ -59,7 +59,7 @@ pub const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Default for the `session_ttl_min` setting.
 pub const SESSION_TTL_MIN: Duration = Duration::from_secs(10);
 
-pub const SESSION_TTL_MAX: Duration = Duration::from_secs(24 * 3_600);
+pub const SESSION_TTL_MAX: Duration = Duration::from_hours(24);
 
 pub const SESSION_CHECKS_MAX: usize = 256;
 
@@ -384,7 +384,7 @@ pub const FORWARD_NEGATIVE_TTL_MAX_SECS: u32 = 3 * 3_600;
 
 /// How long an expired answer may still be served if no recursor provides a fresh one (RFC 8767 §5
 /// suggests one to three days).
-pub const FORWARD_STALE_MAX: Duration = Duration::from_secs(86_400);
+pub const FORWARD_STALE_MAX: Duration = Duration::from_hours(24);
 
 /// After this many UDP replies that do not match the query sent to a recursor, the forwarder
 /// assumes a spoofing attempt and repeats the query over TCP.

@@ -87,7 +87,7 @@ pub const PRIMARY_FAILURE_TIME: Duration = Duration::from_secs(15);
 pub const PRIMARY_RETURN_TIME: Duration = Duration::from_secs(30);
 
 /// How long the cluster remembers the failovers of a service that has no instances.
-pub const FAILOVER_RETENTION: Duration = Duration::from_secs(7 * 86_400);
+pub const FAILOVER_RETENTION: Duration = Duration::from_hours(7 * 24);
 
 /// How long the catalog retains the old result of a check after a reboot or a change of address. A
 /// healthy target usually responds sooner, and then loses neither its DNS records nor its sessions.

@@ -25,7 +25,7 @@ pub const EXCERPT_INFLATED_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub const EXCERPTS_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// How long a client agent stays subscribed to a service or node that is not queried.
-pub const EXCERPT_IDLE_MAX: Duration = Duration::from_secs(4 * 3_600);
+pub const EXCERPT_IDLE_MAX: Duration = Duration::from_hours(4);
 
 /// A client agent long-polls a server for changes to its cached services and nodes. After this long
 /// without a change, the server sends an empty response.

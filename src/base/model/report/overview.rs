@@ -107,7 +107,7 @@ impl Overview {
             checks.iter().any(|it| it.texts.id == SERF_HEALTH && it.cause == CheckCause::Failed);
         self.nodes.total += 1;
         self.node_statuses.add(check.map_or(HealthSeverity::Passing, |it| it.status()), 1);
-        match check.map(|it| it.cause).unwrap_or_default() {
+        match check.map_or_default(|it| it.cause) {
             cause if is_dead || cause == CheckCause::Failed => self.node_states.failed += 1,
             cause if cause.is_planned() => self.node_states.maintenance += 1,
             _ => self.node_states.alive += 1,

@@ -24,7 +24,7 @@ use crate::tls::authority::{
 use crate::tls::cluster_trust::ClusterVerifier;
 use crate::tls::{AgentTls, ServerCertNames, TlsError, TrustRoots, client_config};
 
-const DAY: Duration = Duration::from_secs(24 * 3_600);
+const DAY: Duration = Duration::from_hours(24);
 
 /// rustls verifies certificates against the real clock.
 fn now() -> Now {

@@ -18,7 +18,7 @@ pub(super) fn format_agent_table(report: &[ServerReport]) -> String {
         .windows(2)
         .any(|pair| matches!(pair, [before, after] if before.datacenter != after.datacenter));
     let rows = report.iter().map(|server| {
-        let pid = server.pid.map(|pid| pid.to_string()).unwrap_or_default();
+        let pid = server.pid.map_or_default(|pid| pid.to_string());
         let http = server.http.to_string();
         let dns = server.dns.to_string();
         let name = server.name.as_str();
@@ -42,9 +42,8 @@ pub(super) fn format_example_commands(
         "127.0.0.1:8500" => String::new(),
         address => format!("-http-addr={address} "),
     };
-    let dir = dir
-        .map(|dir| format!("-dir={} ", quote_for_shell(&dir.to_string_lossy())))
-        .unwrap_or_default();
+    let dir =
+        dir.map_or_default(|dir| format!("-dir={} ", quote_for_shell(&dir.to_string_lossy())));
     let mut lines = vec![
         format!("  lictor kv put {}greeting hello", at(first)),
         format!("  lictor kv get {}greeting", at(last)),

@@ -168,7 +168,7 @@ fn is_superseded(old: &ArchiveMeta, new: &ArchiveMeta) -> bool {
     is_same_cluster && old.index <= new.index
 }
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 const DOWNLOAD_IDLE_MAX: Duration = Duration::from_secs(3_600);
 

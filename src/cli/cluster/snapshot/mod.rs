@@ -273,8 +273,7 @@ fn print_snapshot_origin(
     let location = provenance
         .datacenter
         .as_ref()
-        .map(|name| format!(" in the datacenter {name:?}"))
-        .unwrap_or_default();
+        .map_or_default(|name| format!(" in the datacenter {name:?}"));
     output.print_text(&format!(
         "\nConsul{edition} wrote this snapshot{location}. lictor imports all of the above."
     ))

@@ -36,7 +36,7 @@ pub(super) fn enable(
         (Some(None), _) => {
             ", and keeps running without an end, as another token requested".to_owned()
         }
-        (None, duration) => duration.map(|it| format!(", for {it}")).unwrap_or_default(),
+        (None, duration) => duration.map_or_default(|it| format!(", for {it}")),
     };
     output
         .print_line(&format!("Maintenance is now enabled for {}{end}", describe_target(flags)))?;
@@ -77,7 +77,7 @@ pub(super) fn print_remaining(
         let kind = kind_name(report.kind);
         let command = &report.command;
         let node = if report.kind == MaintenanceKind::Agent { report.node.as_ref() } else { None };
-        let place = node.map(|node| format!(" on node {node:?}")).unwrap_or_default();
+        let place = node.map_or_default(|node| format!(" on node {node:?}"));
         output.print_diagnostic(&if report.kind == MaintenanceKind::Failover {
             format!("note: a failover hold remains in effect; once the old primary may return, run `{command}`")
         } else {

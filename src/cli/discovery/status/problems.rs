@@ -35,7 +35,7 @@ pub(super) fn render_problems(
         let count = problem.in_dns.zip(problem.instances);
         rows.push(vec![
             truncate(&subject(problem), (width / 3).max(NAME_WIDTH_MIN)),
-            count.map(|(in_dns, total)| format!("{in_dns} of {total}")).unwrap_or_default(),
+            count.map_or_default(|(in_dns, total)| format!("{in_dns} of {total}")),
             label(problem).to_owned(),
             reason(problem),
         ]);

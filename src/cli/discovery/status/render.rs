@@ -85,8 +85,8 @@ fn render_totals(report: &Overview) -> String {
 
 fn fail_open_line(report: &FailOpenReport) -> String {
     let FailOpenReport { service, tag, port_name, healthy, instances } = report;
-    let tag = tag.as_ref().map(|tag| format!(", tag {tag}")).unwrap_or_default();
-    let port = port_name.as_ref().map(|name| format!(", port {name}")).unwrap_or_default();
+    let tag = tag.as_ref().map_or_default(|tag| format!(", tag {tag}"));
+    let port = port_name.as_ref().map_or_default(|name| format!(", port {name}"));
     let health = format!("{healthy} of {instances} healthy");
     format!("Fail-open  {service}{tag}{port}: {health}; DNS includes failing instances\n")
 }
@@ -110,7 +110,7 @@ fn format_status_counts(counts: InstanceStates) -> String {
 }
 
 fn node_row(node: &NodeStatusReport) -> Vec<String> {
-    let reason = node.checks.first().map(HealthCheck::one_line_summary).unwrap_or_default();
+    let reason = node.checks.first().map_or_default(HealthCheck::one_line_summary);
     vec![node.node.clone(), node.status.as_str().to_owned(), reason.to_owned()]
 }
 

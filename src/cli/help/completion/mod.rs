@@ -120,9 +120,8 @@ fn complete_help_arguments(
     prefix: &str,
     tree: &clap::Command,
 ) -> Vec<[String; 2]> {
-    let mut candidates = find_command(tree, before)
-        .map(|command| complete_subcommands(command, prefix))
-        .unwrap_or_default();
+    let mut candidates =
+        find_command(tree, before).map_or_default(|command| complete_subcommands(command, prefix));
     if before.is_empty() {
         let topics = manual::topics().map(|topic| [topic.to_owned(), manual::page_title(topic)]);
         candidates.extend(filter_by_prefix(prefix, topics));
@@ -168,7 +167,7 @@ fn filter_by_prefix(prefix: &str, names: impl Iterator<Item = [String; 2]>) -> V
 }
 
 fn styled_text_to_string(text: Option<&clap::builder::StyledStr>) -> String {
-    text.map(ToString::to_string).unwrap_or_default()
+    text.map_or_default(ToString::to_string)
 }
 
 /// The response to Consul's flags that edit the user's shell profile. Install scripts still run them.

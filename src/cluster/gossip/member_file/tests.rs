@@ -22,7 +22,7 @@ fn check_loaded_members(content: &str, expected: &Expect) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("members.json");
     fs::write(&path, content).unwrap();
-    let error = read_member_file(&path).err().map(|error| error.to_string()).unwrap_or_default();
+    let error = read_member_file(&path).err().map_or_default(|error| error.to_string());
     let error = error.replace(dir.path().to_str().unwrap(), "");
     let names: Vec<_> = open_writer(&path, "dc1").1.into_iter().map(|member| member.name).collect();
     expected.assert_eq(&format!("{names:?} {error}"));

@@ -136,9 +136,9 @@ fn saved_member_expires_after_three_days() {
     let saved_count = |network: &mut GossipNetwork| {
         network.with_membership(0, |membership, _| membership.members_to_save().len())
     };
-    network.run_for(Duration::from_secs(71 * 3_600));
+    network.run_for(Duration::from_hours(71));
     assert_eq!(saved_count(&mut network), 1);
-    network.run_for(Duration::from_secs(2 * 3_600));
+    network.run_for(Duration::from_hours(2));
     assert_eq!(saved_count(&mut network), 0);
 }
 

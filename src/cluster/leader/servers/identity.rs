@@ -76,7 +76,7 @@ pub fn is_foreign_server(local: ClusterTag, member: &Member) -> bool {
 /// catalog. If it has the name of one of `peers`, it may be a copy, so it loses only its role.
 #[must_use]
 pub fn exclude_foreign_servers<'a>(members: &'a [Member], peers: &[RaftPeer]) -> Cow<'a, [Member]> {
-    let local = members.first().map(|own| own.tags.cluster()).unwrap_or_default();
+    let local = members.first().map_or_default(|own| own.tags.cluster());
     if !members.iter().any(|member| is_foreign_server(local, member)) {
         return Cow::Borrowed(members);
     }

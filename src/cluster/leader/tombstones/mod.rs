@@ -49,7 +49,7 @@ impl TombstoneReaper {
 }
 
 /// How long a tombstone is retained, as in Consul.
-const TOMBSTONE_TTL: Duration = Duration::from_secs(15 * 60);
+const TOMBSTONE_TTL: Duration = Duration::from_mins(15);
 
 /// How often the leader records the current KV revision in order to date tombstones. A tombstone
 /// can outlive its TTL by this much.

@@ -74,8 +74,7 @@ impl RaftNode {
     /// that a panic may have left inconsistent.
     pub(super) async fn restart_consensus(&self) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
-        let path =
-            inner.data_dir.lock().as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
+        let path = inner.data_dir.lock().as_ref().map_or_default(DataDir::catalog_database_path);
         let stopped = self.consensus().stop().await;
         stopped.map_err(|source| RaftNodeError::MirrorWrite { path, source })?;
         let Some(data_dir) = inner.data_dir.lock().clone() else { return Ok(()) };

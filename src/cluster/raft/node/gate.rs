@@ -277,7 +277,7 @@ impl AdmittedCommands {
             }
             Footprint::Catalog | Footprint::Transaction => {}
         }
-        self.predicted = predicted.as_ref().map(Arc::downgrade).unwrap_or_default();
+        self.predicted = predicted.as_ref().map_or_default(Arc::downgrade);
         UnappliedCommand {
             _predicted: predicted,
             _counts: [Some(self.catalog.token()), permissions],

@@ -302,8 +302,7 @@ impl RaftNode {
     pub async fn shutdown(&self) -> Result<(), RaftNodeError> {
         let inner = &self.inner;
         inner.is_stopping.store(true, Ordering::Release);
-        let path =
-            inner.data_dir.lock().as_ref().map(DataDir::catalog_database_path).unwrap_or_default();
+        let path = inner.data_dir.lock().as_ref().map_or_default(DataDir::catalog_database_path);
         let stop = Box::pin(async {
             let _guard = inner.restart_lock.lock().await;
             inner.tasks.lock().abort_all();

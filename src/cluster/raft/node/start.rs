@@ -194,7 +194,7 @@ pub(in crate::raft) async fn start_with_storage(
     if running.initial_voters.iter().any(|voter| *voter != id) {
         stored_age.start((options.clock)());
     }
-    let quorum_record = data_path.as_deref().map(QuorumRecord::load).unwrap_or_default();
+    let quorum_record = data_path.as_deref().map_or_default(QuorumRecord::load);
     let monitor =
         PeerMonitor::new(local_node.name.clone(), network.clone(), timing_min, data_path.clone());
     let node = RaftNode {

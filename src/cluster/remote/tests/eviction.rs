@@ -43,7 +43,7 @@ async fn idle_tokens_are_evicted_only_after_their_revocation() {
     }
     cluster.revoke_token("a");
     cluster.revoke_token("b");
-    sleep(Duration::from_secs(5 * 3_600)).await;
+    sleep(Duration::from_hours(5)).await;
     assert_eq!(keys.map(|key| agent.cache.is_cached(&key)), [true, false, true]);
     agent.stop().await;
 }

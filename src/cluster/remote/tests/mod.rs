@@ -523,7 +523,7 @@ async fn idle_excerpts_are_evicted_if_they_are_prefetched() {
     for key in [service_key("web"), service_key("db")] {
         assert_eq!(agent.cache.subscribe(&key).await, Ok(SubscribeOutcome::Cached));
     }
-    sleep(Duration::from_secs(5 * 3_600)).await;
+    sleep(Duration::from_hours(5)).await;
     assert!(
         agent.cache.is_cached(&service_key("web")) && agent.cache.is_cached(&service_key("db"))
     );

@@ -62,8 +62,7 @@ impl TestClientAgent {
         let catalog = cluster.catalog.lock();
         let names = catalog.services().map(|service| service.name.clone());
         for name in names.chain(["web", "db"].map(|name| ServiceName::new(name).unwrap())) {
-            let copy =
-                state.prefetcher.store.decode_service(&name).map(|it| it.nodes).unwrap_or_default();
+            let copy = state.prefetcher.store.decode_service(&name).map_or_default(|it| it.nodes);
             let original =
                 catalog.collect_for_client_cache(&ExcerptKey::Service(name), Revision(0));
             let mut both = [copy, original.nodes];

@@ -54,7 +54,7 @@ impl<'a> EffectiveAddress<'a> {
     }
 
     fn new(address: &'a Address, tagged: DualStackAddress) -> Self {
-        let own_ips = address.ip().map(DualStackAddress::from).unwrap_or_default();
+        let own_ips = address.ip().map_or_default(DualStackAddress::from);
         Self { address, ips: tagged.fill_missing_from(own_ips), is_node_address: false }
     }
 

@@ -79,7 +79,7 @@ fn explain_service_verdict(
         _ => explainer.describe_why_healthy(instance) + &stale_health_caveat(instance),
     };
     let fail_open = criteria.policy.fail_open.lookup(instance.service.name.folded());
-    let cause = instance.worst_check().map(|it| it.cause()).unwrap_or_default();
+    let cause = instance.worst_check().map_or_default(|it| it.cause());
     let not_failing_open = match fail_open {
         Some(percent) if instance.can_fail_open() => {
             format!("`fail_open` does not apply, because over {percent}% are healthy; ")
@@ -320,7 +320,7 @@ pub(super) fn collect_records_per_instance<'k>(
     );
     let record = |index: usize| {
         let entry = answer.answers.get(index);
-        entry.map(|entry| rdata_comparison_key(&entry.record.data.to_rdata())).unwrap_or_default()
+        entry.map_or_default(|entry| rdata_comparison_key(&entry.record.data.to_rdata()))
     };
     let first = answer.answers.first();
     let is_cname = first.is_some_and(|entry| entry.record.data.cname_target().is_some());
@@ -343,7 +343,7 @@ pub(super) fn collect_records_per_instance<'k>(
                     None => dropped = Some(cname_conflict_verdict(instance)),
                 },
                 InstanceOutcome::Duplicate(index) => {
-                    let source = record_sources.get(index).map(String::as_str).unwrap_or_default();
+                    let source = record_sources.get(index).map_or_default(String::as_str);
                     let reason = format!("{source} has the same record, which is sent once");
                     dropped = Some((InstanceVerdict::Duplicate, reason));
                 }
@@ -377,7 +377,7 @@ fn stale_health_caveat(instance: &Instance) -> String {
     let caveat = checks.find(|check| {
         check.is_restored_node_awaiting_agent() || check.id.folded() == IMPORTED_CHECK_ID
     });
-    caveat.map(|check| format!("; {}", check.output)).unwrap_or_default()
+    caveat.map_or_default(|check| format!("; {}", check.output))
 }
 
 /// Lists the tags of an instance, truncating long ones.
@@ -409,7 +409,7 @@ fn to_printable(character: char) -> char {
 pub(super) fn describe_check(check: Option<&Arc<Check>>, now: Now) -> String {
     let Some(check) = check else { return "it has no checks".to_owned() };
     let since = Some(check.status_since).filter(|since| *since != Now::default());
-    let since = since.map(|since| format!(" since {since}")).unwrap_or_default();
+    let since = since.map_or_default(|since| format!(" since {since}"));
     let quote = |text: &str| {
         let text: String = redacted_first_line(text).chars().map(to_printable).collect();
         if text.is_empty() { text } else { format!(": \"{text}\"") }

@@ -153,9 +153,9 @@ fn question_report(envelope: &ResponseEnvelope<'_>) -> QuestionReport {
     let flags = [(header.recursion_desired, "rd"), (header.checking_disabled, "cd")];
     let set = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name.to_owned());
     QuestionReport {
-        name: section.map(|section| zone::format_name(&section.name.to_name())).unwrap_or_default(),
-        kind: section.map(|section| text::type_mnemonic(section.qtype)).unwrap_or_default(),
-        class: section.map(|section| DNSClass::from(section.class).to_string()).unwrap_or_default(),
+        name: section.map_or_default(|section| zone::format_name(&section.name.to_name())),
+        kind: section.map_or_default(|section| text::type_mnemonic(section.qtype)),
+        class: section.map_or_default(|section| DNSClass::from(section.class).to_string()),
         transport: envelope.incoming.transport,
         client: envelope.incoming.source.ip(),
         flags: set.collect(),

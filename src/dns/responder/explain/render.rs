@@ -154,7 +154,7 @@ fn answer_lines(answer: &AnswerReport) -> Vec<String> {
     let authoritative = if answer.is_authoritative { ", authoritative" } else { "" };
     let is_shuffled = answer.is_shuffled && 1 < answer.answers.len();
     let order = if is_shuffled { ", shuffled for each message" } else { "" };
-    let max = answer.answers_max.map(|max| format!(", at most {max} sent")).unwrap_or_default();
+    let max = answer.answers_max.map_or_default(|max| format!(", at most {max} sent"));
     let rcode = &answer.rcode;
     let mut lines = vec![labeled_line("answer", &format!("{rcode}{authoritative}{order}{max}"))];
     for (prefix, records) in [

@@ -41,8 +41,7 @@ impl LiveZone<'_> {
             Answer::authoritative(vec![answer_context.soa_record(Ttl(0))])
         };
         self.answer_for_name(&self.domain.apex, RecordType::SOA, &NameKind::Apex, answer)
-            .map(into_records)
-            .unwrap_or_default()
+            .map_or_default(into_records)
     }
 
     /// Calls `visit` with every RRset except the SOA; some may be empty. Returns the name of a
@@ -136,8 +135,7 @@ impl LiveZone<'_> {
                 self.answer_for_name(&name, RecordType::ANY, &name_kind, |answer_context| {
                     answer_context.node_answer(node)
                 })
-                .map(into_records)
-                .unwrap_or_default(),
+                .map_or_default(into_records),
             );
         }
     }

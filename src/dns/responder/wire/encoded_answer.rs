@@ -299,16 +299,16 @@ impl EncodedAnswer {
 
     /// Returns the shuffle weight of each answer record; empty for a uniform shuffle.
     pub(in crate::responder) fn weights(&self) -> &[u32] {
-        self.extra.as_ref().map(|extra| &*extra.weights).unwrap_or_default()
+        self.extra.as_ref().map_or_default(|extra| &*extra.weights)
     }
 
     /// See [`Answer::priority_starts`].
     pub(in crate::responder) fn priority_starts(&self) -> &[usize] {
-        self.extra.as_ref().map(|extra| &*extra.priority_starts).unwrap_or_default()
+        self.extra.as_ref().map_or_default(|extra| &*extra.priority_starts)
     }
 
     pub(in crate::responder) fn authorities(&self) -> &[EncodedRecord] {
-        self.extra.as_ref().map(|extra| &*extra.authorities).unwrap_or_default()
+        self.extra.as_ref().map_or_default(|extra| &*extra.authorities)
     }
 
     /// Returns the indexes of the additional record sets that do not depend on which answer records

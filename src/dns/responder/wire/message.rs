@@ -400,7 +400,7 @@ fn write_header(
         | u16::from(encoded.rcode) & 0xF;
     let words =
         [header.id, flags].into_iter().chain(counts.map(|n| u16::try_from(n).unwrap_or(u16::MAX)));
-    for (slot, word) in out.chunks_exact_mut(2).zip(words) {
+    for (slot, word) in out.as_chunks_mut::<2>().0.iter_mut().zip(words) {
         slot.copy_from_slice(&word.to_be_bytes());
     }
 }

@@ -59,7 +59,7 @@ fn format_answer(answer: &ZoneAnswer<'_>) -> String {
         ZoneOutcome::Referral(referral) => {
             let cut = format_name(&referral.cut);
             text += &format_rrset("refer ", &cut, referral.ns);
-            text += &referral.ds.map(|ds| format_rrset("proof ", &cut, ds)).unwrap_or_default();
+            text += &referral.ds.map_or_default(|ds| format_rrset("proof ", &cut, ds));
             for glue in &referral.glue {
                 text += &format_rrset("glue ", &format_name(glue.owner), glue.set);
             }

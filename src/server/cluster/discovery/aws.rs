@@ -60,7 +60,7 @@ fn encode_form(provider: &AwsProvider, next_token: Option<&str>) -> String {
          &Filter.2.Name=instance-state-name&Filter.2.Value.1=running{}",
         encode(&provider.tag_key),
         encode(&provider.tag_value),
-        next_token.map(|token| format!("&NextToken={}", encode(token))).unwrap_or_default(),
+        next_token.map_or_default(|token| format!("&NextToken={}", encode(token))),
     )
 }
 

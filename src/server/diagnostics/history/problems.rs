@@ -256,6 +256,6 @@ const HTTP_GRACE: Duration = Duration::from_secs(60);
 
 const LOOKUP_AGE_MAX: Duration = Duration::from_secs(300);
 
-const ABSENCE_MAX: Duration = Duration::from_secs(24 * 3_600);
+const ABSENCE_MAX: Duration = Duration::from_hours(24);
 
 const CLIENTS_LISTED_MAX: usize = 3;

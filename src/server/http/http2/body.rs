@@ -90,7 +90,7 @@ impl HttpBody for ReceivedBody {
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.remaining.map(SizeHint::with_exact).unwrap_or_default()
+        self.remaining.map_or_default(SizeHint::with_exact)
     }
 }
 

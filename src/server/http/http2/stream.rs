@@ -90,7 +90,7 @@ async fn discard_upload(upload: &mut BodyDataStream, time_limit: Duration) {
 fn to_api_request(request: Request<RecvStream>) -> Request<Body> {
     let (mut head, stream) = request.into_parts();
     let uri = std::mem::take(&mut head.uri).into_parts();
-    head.uri = uri.path_and_query.map(Uri::from).unwrap_or_default();
+    head.uri = uri.path_and_query.map_or_default(Uri::from);
     if let Some(Ok(host)) = uri.authority.map(|it| HeaderValue::from_str(it.as_str())) {
         head.headers.insert(header::HOST, host);
     }

@@ -14,7 +14,7 @@ pub(super) struct AuditHistory {
 }
 
 pub(super) async fn record_initial_gaps(shared: &Shared) {
-    let gaps = read_report(shared).await.map(|it| it.gaps).unwrap_or_default();
+    let gaps = read_report(shared).await.map_or_default(|it| it.gaps);
     shared.audit.lock().initial_gaps = gaps;
 }
 

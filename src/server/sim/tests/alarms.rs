@@ -225,9 +225,7 @@ async fn run_row(steps: &str) -> String {
     let problems: Vec<Problem> =
         serde_json::from_value(overview.unwrap().json()["Problems"].take()).unwrap();
     let alarm = problems.iter().find(|it| it.kind.severity().is_some());
-    alarm
-        .map(|it| format!("{:?} {} {} {}", it.kind, it.service, it.node, it.output))
-        .unwrap_or_default()
+    alarm.map_or_default(|it| format!("{:?} {} {} {}", it.kind, it.service, it.node, it.output))
 }
 
 impl TestCluster {

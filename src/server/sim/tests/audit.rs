@@ -48,7 +48,7 @@ async fn each_change_appears_once_with_its_token_and_agent() {
     }
     let lines = read(&client, "accessor=4f1c9a2e").await.records.into_iter().map(|record| {
         let author = record.stated_author.and_then(|it| it.caller);
-        let author = author.map(|it| format!(", for {}", it.name)).unwrap_or_default();
+        let author = author.map_or_default(|it| format!(", for {}", it.name));
         let caller = record.caller.name;
         let agent = record.agent.unwrap();
         let caller = if caller.is_empty() { "agent token" } else { &caller };

@@ -157,7 +157,7 @@ async fn empty_servers_bootstrap_after_the_documented_wait() {
     // The default `bootstrap_wait` is 15 minutes.
     servers.set_site(Site { server_config: String::new(), ..servers.site() });
     start_replacement_servers(&servers, &agents).await;
-    sleep(Duration::from_secs(14 * 60)).await;
+    sleep(Duration::from_mins(14)).await;
     assert!(!has_cluster(&servers));
     sleep(Duration::from_secs(70)).await;
     await_binding(&servers, &agents).await;

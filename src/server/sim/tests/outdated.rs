@@ -137,7 +137,7 @@ async fn agents_that_restart_after_idle_days_know_that_their_data_is_recent() {
 async fn pass_idle_days(days: u8) {
     wait(15).await;
     for _ in 0..days {
-        tokio::time::advance(Duration::from_secs(86_400)).await;
+        tokio::time::advance(Duration::from_hours(24)).await;
         wait(25).await;
     }
 }

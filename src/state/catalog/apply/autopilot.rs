@@ -36,7 +36,7 @@ pub(super) fn set_config(
     changes: &mut Changes,
 ) -> Reply {
     let before = catalog.autopilot.as_deref();
-    let modified = before.map(|entry| entry.modify_revision).unwrap_or_default();
+    let modified = before.map_or_default(|entry| entry.modify_revision);
     if set.cas.is_some_and(|cas| cas != modified) {
         return Reply::CasMismatch;
     }

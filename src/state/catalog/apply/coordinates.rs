@@ -21,11 +21,8 @@ pub(super) fn update_coordinate(
 ) -> Reply {
     let Some(entry) = catalog.nodes.get(&update.node) else { return Reply::Done(revision) };
     let node = entry.node.name.clone();
-    let mut coordinates = catalog
-        .coordinates
-        .get(&node)
-        .map(|coordinates| (**coordinates).clone())
-        .unwrap_or_default();
+    let mut coordinates =
+        catalog.coordinates.get(&node).map_or_default(|coordinates| (**coordinates).clone());
     let before = coordinates.segments.get(&update.segment);
     if before == Some(&update.coordinate) {
         return Reply::Done(revision);

@@ -22,7 +22,7 @@ pub(super) fn set_key(
     changes: &mut Changes,
 ) -> Reply {
     let before = catalog.kv.get(&set.key).cloned();
-    let modified = before.as_ref().map(|entry| entry.modify_revision).unwrap_or_default();
+    let modified = before.as_ref().map_or_default(|entry| entry.modify_revision);
     // A missing key has revision 0, so a check-and-set with 0 means "must not exist".
     if set.cas.is_some_and(|cas| cas != modified) {
         return Reply::CasMismatch;

@@ -109,7 +109,7 @@ fn denial_names_only_what_the_caller_has_named() {
     ] {
         let command = register(name, fields);
         let denial = web.authorize(&catalog, &command).err();
-        assert_eq!(denial.map(|it| it.to_string()).unwrap_or_default(), expected, "{command:?}");
+        assert_eq!(denial.map_or_default(|it| it.to_string()), expected, "{command:?}");
     }
 }
 

@@ -37,7 +37,7 @@ fn parse_command(line: &str) -> Command {
         _ => {
             let vec = [words[2].parse().unwrap(), 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0];
             let numbers = CoordinateValues { vec, error: 1.5, adjustment: 0.0, height: 0.0 };
-            let segment = words.get(3).map(|word| (*word).to_owned()).unwrap_or_default();
+            let segment = words.get(3).map_or_default(|word| (*word).to_owned());
             let coordinate = Coordinate::new(&numbers).unwrap();
             Command::UpdateCoordinate(Box::new(CoordinateUpdate { node, segment, coordinate }))
         }

@@ -129,7 +129,7 @@ impl EventDeriver {
             at: EventPosition { number: INSTANCES_LISTED_MAX + 2, ..self.previous.at },
             kind: EventKind::Observed,
             service: Some(service.clone()),
-            counts: Some(self.tallies.get(service).map(|it| it.counts).unwrap_or_default()),
+            counts: Some(self.tallies.get(service).map_or_default(|it| it.counts)),
             action: "no server recorded the cause".to_owned(),
             ..ServiceEvent::default()
         }
@@ -148,8 +148,7 @@ impl Tally {
         version: &CatalogVersion,
         tags: &mut WithdrawnTags,
     ) -> Vec<ServiceEvent> {
-        let [before, after] =
-            entries.map(|it| it.map(|it| it.instances.clone()).unwrap_or_default());
+        let [before, after] = entries.map(|it| it.map_or_default(|it| it.instances.clone()));
         let mut events = Vec::new();
         let mut omitted = 0_usize;
         for (key, old, new) in diff_rows(&before, &after, None) {

@@ -43,9 +43,8 @@ impl CatalogVersion {
             if before.map(|it| &it.address) != after.map(|it| &it.address) {
                 visit(node, RowChange::Node(before, after));
             }
-            let [before, after] = [old, new].map(|entry| {
-                entry.map(|it| (it.services.clone(), it.checks.clone())).unwrap_or_default()
-            });
+            let [before, after] = [old, new]
+                .map(|entry| entry.map_or_default(|it| (it.services.clone(), it.checks.clone())));
             for (_, old, new) in diff_rows(&before.0, &after.0, None) {
                 visit(node, RowChange::Service(old, new));
             }
@@ -93,7 +92,7 @@ impl CatalogVersion {
             let service = self.nodes.get(&key.0)?.services.get(&key.1)?;
             self.failovers.get(&service.name)?.held_since(&key, service)
         });
-        let cause = check.map(Check::cause).unwrap_or_default();
+        let cause = check.map_or_default(Check::cause);
         let failover = hold.map_or(cause, |_| CheckCause::Held);
         (
             matches!(cause, CheckCause::Maintenance | CheckCause::HeldInMaintenance),

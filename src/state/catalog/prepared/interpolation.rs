@@ -180,9 +180,7 @@ impl InterpolationExpr {
                 // causing an error.
                 let group = usize::try_from(group.evaluate(scope)?.into_number()?).ok();
                 let found = group.and_then(|group| scope.captures.as_ref()?.get(group));
-                InterpolationValue::Text(
-                    found.map(|found| found.as_str().to_owned()).unwrap_or_default(),
-                )
+                InterpolationValue::Text(found.map_or_default(|found| found.as_str().to_owned()))
             }
             Self::Negative(number) => {
                 let number = number.evaluate(scope)?.into_number()?;

@@ -152,7 +152,7 @@ pub const STALE_AGE_MIN: Duration = Duration::from_secs(5);
 
 /// Default of the `max_stale` setting: ten years, as in Consul, because a stale DNS answer is
 /// better than none.
-const STALE_AGE_MAX_DEFAULT: Duration = Duration::from_secs(87_600 * 3_600);
+const STALE_AGE_MAX_DEFAULT: Duration = Duration::from_hours(87_600);
 
 /// A setting keyed by service name pattern: `web` matches exactly, `web*` matches by prefix, and
 /// `*` matches all.

@@ -206,7 +206,7 @@ impl ServiceEvent {
     #[must_use]
     pub fn describe_subject(&self) -> String {
         let subject = match (&self.node, self.id.as_str()) {
-            (None, _) => self.service.as_ref().map(ToString::to_string).unwrap_or_default(),
+            (None, _) => self.service.as_ref().map_or_default(ToString::to_string),
             (Some(node), "") => node.to_string(),
             (Some(node), id) => format!("{id} on {node}"),
         };
@@ -225,7 +225,7 @@ impl ServiceEvent {
 
     #[must_use]
     pub fn describe_cause(&self) -> String {
-        let by = self.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
+        let by = self.by.as_ref().map_or_default(|by| format!(" by {by}"));
         let colon = if self.detail.is_empty() { "" } else { ": " };
         format!("{}{by}{colon}{}", self.action, self.detail)
     }

@@ -206,7 +206,7 @@ fn merge_events(
             cause: event.describe_cause(),
             source: event.by.as_ref().map(|by| by.source.as_str().to_owned()),
             accessor: event.by.and_then(|by| Some(by.accessor?.to_string())),
-            node: event.node.map(|it| it.to_string()).unwrap_or_default(),
+            node: event.node.map_or_default(|it| it.to_string()),
             id: event.id,
         })
     });

@@ -226,7 +226,7 @@ pub const FLAP_FAILURES: usize = 3;
 /// Enough entries of one subject to show that it flaps.
 const PROTECTED_ENTRIES: usize = 4 * FLAP_FAILURES;
 
-const PROTECTED_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
+const PROTECTED_AGE_MAX: Duration = Duration::from_hours(24);
 
 const FLAP_WINDOW: Duration = Duration::from_secs(3_600);
 

@@ -88,8 +88,7 @@ fn summarize_entry_group(group: &[&RecentChange]) -> Option<ChangeLine> {
             let last_failure = group
                 .iter()
                 .rfind(|it| it.state != HealthStatus::Passing.as_str() && !it.output.is_empty());
-            let output =
-                last_failure.map(|entry| format!(" ({})", entry.output)).unwrap_or_default();
+            let output = last_failure.map_or_default(|entry| format!(" ({})", entry.output));
             let id = &first.id;
             let count = failures.len();
             let now = &last.state;

@@ -227,8 +227,7 @@ fn collect_comparable_records(
                 };
                 let endpoint = format!("{address}:{}", srv.port);
                 let instance = instances.get(&format!("{} {endpoint}", question.service));
-                let label =
-                    instance.map(|(id, node)| format!("{id} on {node} ")).unwrap_or_default();
+                let label = instance.map_or_default(|(id, node)| format!("{id} on {node} "));
                 answer.add(format!("{label}({endpoint}, weight {})", srv.weight)).node =
                     instance.map(|(_, node)| node.clone());
             }

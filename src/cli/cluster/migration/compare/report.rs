@@ -205,7 +205,7 @@ impl AnswerDifference {
             _ => format!("; {label}: {}", abbreviate_list(facts, FACTS_PRINTED_MAX)),
         };
         let Self { question, old, new, missing, extra, reason, .. } = self;
-        let reason = reason.as_ref().map(|reason| format!(". {reason}")).unwrap_or_default();
+        let reason = reason.as_ref().map_or_default(|reason| format!(". {reason}"));
         format!(
             "{question}: old {old}, new {new}{}{}{reason}",
             list("missing", missing),

@@ -17,7 +17,7 @@ pub(super) fn service_to_json(service: &ServiceDefinition) -> Value {
             (network.clone(), json!({ "Address": tagged.address, "Port": tagged.port }))
         })
         .collect();
-    let address = service.address.as_ref().map(ToString::to_string).unwrap_or_default();
+    let address = service.address.as_ref().map_or_default(ToString::to_string);
     let mut body = json!({
         "ID": service.id.as_str(),
         "Name": service.name.as_str(),

@@ -61,7 +61,7 @@ fn dns_explanation_status_and_history_agree_at_servers_and_client_agents() {
             recorded = event.map_or(recorded, |it| it.counts.unwrap().in_dns as usize);
             let kind = EventKind::from_transition([&before, &ports].map(|it| it.contains(&port)));
             assert_eq!(
-                (recorded, event.map(|it| it.kind).unwrap_or_default()),
+                (recorded, event.map_or_default(|it| it.kind)),
                 (ports.len(), kind),
                 "history, seed {seed}"
             );

@@ -181,8 +181,7 @@ fn run_register_operation(
     let stale = || TxnConflict::SetStale(subject.clone());
     // A missing object has revision 0, so a check-and-set with 0 means "must not exist".
     let modified = find_node_service_or_check(catalog, subject)
-        .map(|found| found.modify_revision())
-        .unwrap_or_default();
+        .map_or_default(|found| found.modify_revision());
     if cas.is_some_and(|cas| cas != modified) {
         return Err(stale());
     }
