@@ -21,6 +21,14 @@ pub struct DiskUsage {
     pub free_inodes: u64,
 }
 
+impl DiskUsage {
+    /// Returns the available space, or `None` if the file system reports no size, as ramfs does.
+    #[must_use]
+    pub fn known_available_bytes(&self) -> Option<u64> {
+        (self.total_bytes > 0).then_some(self.available_bytes)
+    }
+}
+
 /// Returns the statistics of the file system that contains `path`.
 /// # Errors
 /// Returns the error of `statvfs`.
@@ -89,6 +97,13 @@ mod tests {
         let usage = disk_usage(&std::env::temp_dir()).unwrap();
         assert!(usage.available_bytes <= usage.free_bytes, "{usage:?}");
         assert!(usage.free_bytes <= usage.total_bytes, "{usage:?}");
+    }
+
+    /// Like ramfs, procfs reports no blocks.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn file_system_without_a_size_is_not_full() {
+        assert_eq!(disk_usage(Path::new("/proc")).unwrap().known_available_bytes(), None);
     }
 
     #[test]

@@ -65,9 +65,8 @@ impl DiskHealth {
     pub(in crate::raft) fn new(data_dir: Option<PathBuf>, free_bytes_min: u64) -> Self {
         let cached = data_dir.clone();
         let health = Self::with_free_space_probe(free_bytes_min, move || {
-            // Writes are allowed if `statvfs` fails, or reports no size, as it does for ramfs.
-            let usage = disk_usage(cached.as_ref()?).ok()?;
-            (usage.total_bytes > 0).then_some(usage.available_bytes)
+            // Writes are allowed while the free space is unknown.
+            disk_usage(cached.as_ref()?).ok()?.known_available_bytes()
         });
         Self { data_dir, ..health }
     }
@@ -397,14 +396,6 @@ mod tests {
         );
         let broken = io::Error::other("input/output error");
         assert_eq!(recovery_after(&health, fjall::Error::Io(broken)), Some(DiskRecovery::Restart));
-    }
-
-    /// Like ramfs, procfs reports no blocks.
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn file_system_without_a_size_is_not_full() {
-        let health = DiskHealth::new(Some("/proc".into()), 100 * MIB);
-        assert_eq!(health.reserve_space(1), Ok(()));
     }
 
     #[test]
