@@ -111,7 +111,7 @@ fn dns_token_that_can_read_nothing_is_critical_while_clients_are_denied() {
         build_command(&server, "root").args(arguments).output().unwrap().status.code()
     };
     wait_for_status(&server, "root", 0, "OK: no problems");
-    for name in ["web", "unused"] {
+    for name in ["web", "unused", "aliased"] {
         put(
             "catalog/register",
             json!({"Node": "x", "Address": "192.0.2.1", "Service": {"Service": name}}),
@@ -123,10 +123,25 @@ fn dns_token_that_can_read_nothing_is_critical_while_clients_are_denied() {
     assert!(output.contains("can read no service"), "{output}");
     assert_eq!(["web", "unused"].map(|name| run(&["status", "-check", name])), [Some(1), Some(0)]);
 
+    // These rules match nothing.
+    let dns_token = "acl/token/00000000-0000-0000-0000-000000000002";
+    let rules = r#"node_prefix "" { policy = "read" } service "*" { policy = "read" } service "" { policy = "read" }"#;
+    put("acl/policy", json!({"Name": "wildcard", "Rules": rules}));
+    put(dns_token, json!({"Policies": [{"Name": "wildcard"}]}));
+    let alias = json!({"Name": "alias", "Service": {"Service": "aliased"}});
+    server.http_ok("POST", "/v1/query?token=root", &alias.to_string());
+    let query = build_query("alias.query.consul", "A", &QueryOptions::default(), 1).unwrap();
+    query_udp(server.dns, &query).unwrap();
+    wait_until("the prepared query counts", || run(&["status", "-check", "aliased"]) == Some(1));
+
+    put(dns_token, json!({"NodeIdentities": [{"NodeName": "n1", "Datacenter": "dc1"}]}));
+    let names_nodes = || run_status(&server, "root").1.contains("can read no other node");
+    wait_until("status blames the node identity", names_nodes);
+
     // The token still hides `web`, but now on purpose.
     let rules = r#"node_prefix "" { policy = "read" } service "unused" { policy = "read" }"#;
     put("acl/policy", json!({"Name": "dns", "Rules": rules}));
-    put("acl/token/00000000-0000-0000-0000-000000000002", json!({"Policies": [{"Name": "dns"}]}));
+    put(dns_token, json!({"Policies": [{"Name": "dns"}]}));
     wait_for_status(&server, "root", 0, "OK: no problems");
     assert_eq!(run(&["status", "-check", "web"]), Some(0));
 }

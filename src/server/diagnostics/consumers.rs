@@ -54,9 +54,8 @@ impl ClusterDiagnostics {
 
     fn store_queued_lookups(&self, node: &NodeName) {
         let queued: Vec<_> = self.consumers.iter().flat_map(|log| log.take_queued()).collect();
-        let by_dns =
-            queued.iter().filter(|(name, _, via)| *via == LookupProtocol::Dns && !name.is_query);
-        self.denied_queries.record(by_dns.map(|(lookup, ..)| &lookup.name), &self.reader.load());
+        let by_dns = queued.iter().filter(|(.., via)| *via == LookupProtocol::Dns);
+        self.denied_queries.record(by_dns.map(|(name, ..)| name), &self.reader.load());
         self.store_lookups(queued.into_iter().map(|(name, client, via)| {
             let origin = if self.is_server {
                 ConsumerOrigin::at_server(client, node)

@@ -120,7 +120,7 @@ impl ClusterDiagnostics {
             local_missing,
             reported_missing: MissingRules::default(),
             consumers: (!config.settings.disable_consumer_tracking).then(Arc::default),
-            denied_queries: DeniedQueries::new(Arc::clone(tokens)),
+            denied_queries: DeniedQueries::new(node.clone(), Arc::clone(tokens)),
             reader: reader.clone(),
             proposer,
             transport: Arc::clone(&endpoint.transport),

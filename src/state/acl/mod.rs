@@ -202,6 +202,14 @@ impl Authorizer {
         }
     }
 
+    /// Returns whether some name is readable, and ignores the rules that `counts` rejects.
+    pub fn can_read_any(&self, kind: NamedResource, counts: impl Fn(&RuleSubject) -> bool) -> bool {
+        match &self.0 {
+            AuthorizerKind::AllowAll => true,
+            AuthorizerKind::Rules(policy) => policy.allows_reading_any(kind, counts),
+        }
+    }
+
     #[must_use]
     pub fn can_write_any(&self, kind: NamedResource) -> bool {
         match &self.0 {

@@ -332,6 +332,20 @@ impl RuleSet {
             || self.allows_by_rule_or_default(inherited, required, || None)
     }
 
+    /// Returns whether the default policy, or a rule that `counts` accepts, allows reading some name.
+    pub(in crate::acl) fn allows_reading_any(
+        &self,
+        kind: NamedResource,
+        counts: impl Fn(&RuleSubject) -> bool,
+    ) -> bool {
+        let rules = self.rules_for_resource(kind);
+        let inherited = rules.longest_prefix_access(b"");
+        self.allows_by_rule_or_default(inherited, AccessLevel::Read, || None)
+            || rules
+                .to_acl_rules(kind)
+                .any(|it| it.access >= AccessLevel::Read && counts(&it.subject))
+    }
+
     /// Checks access to a cluster-wide resource such as `operator` or `keyring`.
     pub(in crate::acl) fn allows_cluster_wide(
         &self,
