@@ -140,6 +140,9 @@ impl CatalogAccess {
             DenyRecord::store(tokens.settings().deny_record(), dir);
         }
         let proposer = Arc::new(raft.clone());
+        // A server without peers has no other leader to which a copy of it could send a write.
+        let has_peers = proposer.cluster_status().peers.len() > 1;
+        let name_claim = if has_peers { NameClaim::Unverified } else { NameClaim::Held };
         let diagnostics = ClusterDiagnostics::new(
             config,
             &identity.node,
@@ -167,7 +170,7 @@ impl CatalogAccess {
             resolver,
             diagnostics,
             problems: ProblemList::default(),
-            name_claim: tokio::sync::watch::Sender::new(NameClaim::Held),
+            name_claim: tokio::sync::watch::Sender::new(name_claim),
             dialer,
         })
     }

@@ -55,22 +55,31 @@ fn replica_notices_a_leader_that_has_won_the_same_term_again() {
 }
 
 #[test]
-fn renamed_copy_of_a_running_server_exits_and_leaves_the_original_in_the_cluster() {
+fn copy_of_a_running_server_exits_and_leaves_the_original_in_the_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let leader = TestAgent::server(&dir.path().join("n1")).start();
     let original = start_replica(&leader, dir.path());
-    let copy = dir.path().join("copy");
-    copy_data_dir(&original, &dir.path().join("n2"), &copy);
-    fs::remove_file(copy.join("node-id")).unwrap();
-    let (status, log) =
-        match leader.peer_server("n3", &copy).args(["-non-voting-server"]).try_start() {
-            Ok(running) => {
-                running.wait_for_line("same Raft ID");
-                running.wait()
-            }
-            Err(failure) => failure,
-        };
-    assert!(!status.success() && log.contains("a copy of that of `n2`"), "{log}");
+    let read_node = || leader.http_ok("GET", "/v1/catalog/node/n2", "");
+    wait_until("the original has a node ID", || read_node().contains("lan_ipv4"));
+    let before = read_node();
+    for (name, keeps_node_id) in [("n2", true), ("n2", false), ("n3", true), ("n4", false)] {
+        let copy = dir.path().join(format!("copy-{name}-{keeps_node_id}"));
+        copy_data_dir(&original, &dir.path().join("n2"), &copy);
+        if !keeps_node_id {
+            fs::remove_file(copy.join("node-id")).unwrap();
+        }
+        let builder = leader.peer_server(name, &copy);
+        let (status, log) =
+            match builder.args(["-non-voting-server", "-bind", "127.0.0.2"]).try_start() {
+                Ok(running) => {
+                    running.wait_for_line("same Raft ID");
+                    running.wait()
+                }
+                Err(failure) => failure,
+            };
+        assert!(!status.success() && log.contains("a copy of that of `n2`"), "{log}");
+        assert_eq!(read_node(), before, "{log}");
+    }
     leader.http_ok("PUT", "/v1/kv/later", "");
     wait_for_keys(&original, r#"["early","later"]"#);
 }
@@ -79,8 +88,8 @@ fn renamed_copy_of_a_running_server_exits_and_leaves_the_original_in_the_cluster
 fn copy_of_a_running_client_agent_neither_registers_nor_deregisters() {
     let dir = tempfile::tempdir().unwrap();
     let server = TestAgent::server(&dir.path().join("n1")).start();
-    let start_client = |name, address| {
-        let builder = server.peer_server("c1", &dir.path().join(name));
+    let start_client = |name, data_dir: &Path, address| {
+        let builder = server.peer_server(name, data_dir);
         builder
             .args(["-server=false", "-bind", address, "-hcl", r#"service { name = "db" }"#])
             .start()
@@ -89,19 +98,23 @@ fn copy_of_a_running_client_agent_neither_registers_nor_deregisters() {
         let body = server.http_ok("GET", "/v1/catalog/service/db", "");
         serde_json::from_str::<Value>(&body).unwrap()
     };
-    let original = start_client("c1", "127.0.0.1");
+    let data_dir = dir.path().join("c1");
+    let original = start_client("c1", &data_dir, "127.0.0.1");
     wait_until("the service is registered", || read_instances()[0]["Address"] == "127.0.0.1");
-    wait_until("the agent has stored its servers", || dir.path().join("c1/held").exists());
+    wait_until("the agent has stored its servers", || data_dir.join("held").exists());
     let before = read_instances();
-    copy_data_dir(&original, &dir.path().join("c1"), &dir.path().join("copy"));
 
-    let copy = start_client("copy", "127.0.0.2");
-    wait_until("status names the copy", || {
-        run_status(&server, "").1.contains("another agent at 127.0.0.2")
-    });
-    copy.signal(Signal::SIGTERM);
-    copy.wait();
-    assert_eq!(read_instances(), before);
+    for (name, address) in [("c1", "127.0.0.2"), ("renamed", "127.0.0.3")] {
+        let copy_dir = dir.path().join(address);
+        copy_data_dir(&original, &data_dir, &copy_dir);
+        let copy = start_client(name, &copy_dir, address);
+        wait_until("status names the copy", || {
+            run_status(&server, "").1.contains(&format!("another agent at {address}"))
+        });
+        copy.signal(Signal::SIGTERM);
+        copy.wait();
+        assert_eq!(read_instances(), before);
+    }
 }
 
 /// Starts the read replica `n2`, and waits until it has the key `early`.

@@ -303,7 +303,13 @@ impl PoolDriver {
     fn execute_membership_actions(&mut self) {
         // Publish first, so that other agents do not learn of a change before this agent's API does.
         let claim = self.membership.name_claim();
-        self.name_status.send_if_modified(|it| std::mem::replace(&mut it.claim, claim) != claim);
+        let rival = self.membership.live_rival().map(|it| (it.name, it.address));
+        self.name_status.send_if_modified(|status| {
+            let is_changed = status.claim != claim || status.rival != rival;
+            status.claim = claim;
+            status.rival = rival;
+            is_changed
+        });
         self.publish_members();
         if !self.unreachable.borrow().iter().eq(self.membership.unreachable_members()) {
             self.unreachable.send_replace(self.membership.unreachable_members().copied().collect());

@@ -207,7 +207,8 @@ impl PoolDriver {
         now: Now,
     ) -> Result<FrameResponse, DatagramError> {
         let StreamFrame { sender, records, filter, .. } = request;
-        let may_share = self.membership.is_large_pool() && !matches!(filter, MemberFilter::One(_));
+        let may_share = self.membership.is_large_pool()
+            && !matches!(filter, MemberFilter::One(_) | MemberFilter::Rival(_));
         // The records of both agents must be current, so they follow the shared list.
         let current = if may_share { &MemberFilter::One(sender.name.clone()) } else { &filter };
         let records = self.membership.respond_to_state_exchange(&sender, records, current, now)?;

@@ -89,10 +89,12 @@ pub struct GossipPool {
 }
 
 /// Whether this agent has its name, and whether another agent wants it.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct NameStatus {
     pub claim: NameClaim,
-    /// The last agent that has called with this agent's name, and the time of that call.
+    /// The running agent to which this agent yields, and its gossip address.
+    pub rival: Option<(NodeName, SocketAddr)>,
+    /// The last agent that has called with this agent's name or node ID, and the time of that call.
     pub claimant: Option<(SocketAddr, tokio::time::Instant)>,
 }
 
@@ -152,7 +154,7 @@ impl GossipPool {
             unreachable: watch::Sender::default(),
             name_status: watch::Sender::new(NameStatus {
                 claim: NameClaim::Unverified,
-                claimant: None,
+                ..NameStatus::default()
             }),
             events: events_sender,
             coordinate_tracker: options

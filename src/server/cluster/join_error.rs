@@ -30,7 +30,10 @@ impl JoinError {
 
     pub(super) fn combine(errors: &[Self]) -> Self {
         let cause = errors.iter().map(|it| it.cause).min().unwrap_or(JoinCause::Other);
-        let message = errors.iter().map(|it| &*it.message).collect::<Vec<_>>().join("; ");
+        let mut messages: Vec<_> = errors.iter().map(|it| &*it.message).collect();
+        // Every seed reports the same conflict over this agent's name.
+        messages.dedup();
+        let message = messages.join("; ");
         let hosts = errors.iter().flat_map(|it| &it.hosts_with_other_key);
         Self { cause, message, hosts_with_other_key: hosts.copied().collect() }
     }

@@ -387,7 +387,7 @@ impl ClusterService {
     pub(crate) async fn step_down(&self, is_leave: bool) {
         if let Some(raft) = self.backend.raft() {
             // The removal of a shared Raft ID would take the other server's vote.
-            let is_own_id = copied_server::find_raft_id_twin(&self.lan_pool.members()).is_none();
+            let is_own_id = !copied_server::may_share_raft_id(&self.lan_pool);
             step_down_from_raft(raft, is_leave && is_own_id).await;
         }
         if is_leave {

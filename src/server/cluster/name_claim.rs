@@ -1,7 +1,8 @@
 //! Passes the outcome of a conflict over this agent's name to its sync, and reports the other agent.
 //!
 //! An agent that yields stays out of the gossip pool, so it cannot report anything to the servers. It
-//! keeps calling the agent that has the name, which reports it instead.
+//! keeps calling the agent that has the name, which reports it instead. Only its own `status` shows its
+//! side of the conflict.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,7 +22,7 @@ pub(super) async fn track_name_claim(
 ) {
     let verification_end = Instant::now() + VERIFICATION_TIME_MAX;
     loop {
-        let NameStatus { mut claim, claimant } = *status.borrow_and_update();
+        let NameStatus { mut claim, rival, claimant } = status.borrow_and_update().clone();
         let now = Instant::now();
         if claim == NameClaim::Unverified
             && (now >= verification_end || *published.borrow() == NameClaim::Held)
@@ -31,7 +32,11 @@ pub(super) async fn track_name_claim(
         published.send_if_modified(|it| std::mem::replace(it, claim) != claim);
         let claimant = claimant.map(|(address, at)| (address, at + CALL_VALIDITY));
         let claimant = claimant.filter(|(_, until)| now < *until);
-        problems.set(ProblemSource::NameConflict, claimant.map(|it| describe_claimant(it.0)));
+        let problem = match rival {
+            Some((_, address)) => Some(describe_rival(address)),
+            None => claimant.map(|(address, _)| describe_claimant(address)),
+        };
+        problems.set(ProblemSource::NameConflict, problem);
         let deadline = match claim {
             NameClaim::Unverified => Some(verification_end),
             NameClaim::Yielded | NameClaim::Held => claimant.map(|it| it.1),
@@ -46,11 +51,22 @@ pub(super) async fn track_name_claim(
 }
 
 fn describe_claimant(address: SocketAddr) -> AgentProblem {
-    let cause =
-        format!("another agent at {address} has the same name, and its services are not in DNS");
-    let next_step = "stop that agent, or give it another name and an empty data directory";
-    AgentProblem::warning("duplicate name", &cause, next_step)
+    let cause = format!(
+        "another agent at {address} has the same name or node ID, and its services are not in DNS"
+    );
+    let next_step = "stop that agent, or give it its own name and an empty data directory";
+    AgentProblem::warning(SUBJECT, &cause, next_step)
 }
+
+fn describe_rival(address: SocketAddr) -> AgentProblem {
+    let cause = format!(
+        "it stays out of the cluster of the agent at {address}, which has the same name or node ID"
+    );
+    let next_step = "stop this agent, or give it its own name and an empty data directory";
+    AgentProblem::critical(SUBJECT, &cause, next_step)
+}
+
+const SUBJECT: &str = "duplicate agent";
 
 /// An agent whose gossip port is blocked must still register its services.
 const VERIFICATION_TIME_MAX: Duration = Duration::from_secs(3);

@@ -251,16 +251,19 @@ impl Membership {
         if UNCONFIRMED_MAX <= waited {
             self.confirm_and_log_conflict();
         }
-        let filter = MemberFilter::One(rival.name.clone());
-        let mut start_exchange = |to, purpose| {
-            let filter = filter.clone();
+        let mut start_exchange = |to, filter, purpose| {
             let records = Vec::new();
             self.outbox.actions.push(GossipAction::Exchange { to, filter, records, purpose });
         };
         for witness in witnesses {
-            start_exchange(witness, ExchangePurpose::Witness);
+            start_exchange(
+                witness,
+                MemberFilter::One(rival.name.clone()),
+                ExchangePurpose::Witness,
+            );
         }
-        start_exchange(rival.address, ExchangePurpose::Rival(rival));
+        let filter = MemberFilter::Rival(rival.name.clone());
+        start_exchange(rival.address, filter, ExchangePurpose::Rival(rival));
     }
 
     /// Handles the outcome of a query about the agent that has this agent's name or node ID, and
@@ -351,14 +354,18 @@ impl Membership {
     /// Checks whether the agent that started a member list exchange has this agent's name or node
     /// ID. If this agent took them over while that agent was gone, it withdraws from the pool
     /// again. If the sender is a newcomer with this agent's name, only logs a warning.
-    pub(super) fn detect_conflict_with_sender(&mut self, other: &MemberIdentity) {
+    pub(super) fn detect_conflict_with_sender(
+        &mut self,
+        other: &MemberIdentity,
+        filter: &MemberFilter,
+    ) {
         let local = self.swim.identity();
         let claimant = Claimant::from_identity(other);
         let has_same_name = other.name == local.name && other.address != local.address;
         if !matches!(self.local.state, LocalMemberState::Active) {
             return;
         }
-        if has_same_name {
+        if has_same_name || matches!(filter, MemberFilter::Rival(name) if *name == local.name) {
             self.outbox.actions.push(GossipAction::RecordClaimant(other.address));
         }
         let displaced = self.local.displaced_owner.clone().filter(|(_, owner)| *owner == claimant);
@@ -394,6 +401,12 @@ impl Membership {
             _ if self.local.is_new => NameClaim::Unverified,
             _ => NameClaim::Held,
         }
+    }
+
+    /// Returns the agent that keeps this agent out of the pool, once it has responded itself.
+    pub(in crate::gossip) fn live_rival(&self) -> Option<Claimant> {
+        let LocalMemberState::Yielding(conflict) = &self.local.state else { return None };
+        conflict.answered_at.map(|_| Claimant::from_identity(&conflict.rival))
     }
 
     /// Returns the conflicting agent that keeps this agent out of the pool, if any.

@@ -67,6 +67,7 @@ impl Membership {
         let now = self.outbox.now;
         let local = self.local_record().into_iter();
         match filter {
+            MemberFilter::Rival(_) => local.collect(),
             MemberFilter::One(name) if *name == self.swim.identity().name => local.collect(),
             MemberFilter::One(name) => {
                 let known = self.roster.record_by_name(name, now);
@@ -116,7 +117,7 @@ impl Membership {
         now: Now,
     ) -> Result<Vec<MemberRecord>, DatagramError> {
         self.merge_records(records, now)?;
-        self.detect_conflict_with_sender(sender);
+        self.detect_conflict_with_sender(sender, filter);
         Ok(self.member_records_for_filter(filter))
     }
 

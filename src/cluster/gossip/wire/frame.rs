@@ -89,6 +89,9 @@ pub(in crate::gossip) enum MemberFilter {
     #[default]
     All,
     One(NodeName),
+    /// Selects only the responder. If it has this name, it learns that the sender stays out of the
+    /// pool because both have the same name or node ID.
+    Rival(NodeName),
     /// Selects all members if the responder's member list has a different checksum than this one,
     /// and no other members if the checksums match.
     Changes(u32),
@@ -102,6 +105,8 @@ struct WireMemberFilter {
     name: Option<NodeName>,
     #[serde(rename = "c", default, skip_serializing_if = "Option::is_none")]
     checksum: Option<u32>,
+    #[serde(rename = "r", default, skip_serializing_if = "std::ops::Not::not")]
+    is_rival: bool,
 }
 
 impl MemberFilter {
@@ -113,6 +118,7 @@ impl MemberFilter {
 impl From<WireMemberFilter> for MemberFilter {
     fn from(fields: WireMemberFilter) -> Self {
         match (fields.name, fields.checksum) {
+            (Some(name), _) if fields.is_rival => Self::Rival(name),
             (Some(name), _) => Self::One(name),
             (None, Some(checksum)) => Self::Changes(checksum),
             (None, None) => Self::All,
@@ -122,12 +128,13 @@ impl From<WireMemberFilter> for MemberFilter {
 
 impl From<MemberFilter> for WireMemberFilter {
     fn from(filter: MemberFilter) -> Self {
+        let is_rival = matches!(filter, MemberFilter::Rival(_));
         let (name, checksum) = match filter {
             MemberFilter::All => (None, None),
-            MemberFilter::One(name) => (Some(name), None),
+            MemberFilter::One(name) | MemberFilter::Rival(name) => (Some(name), None),
             MemberFilter::Changes(checksum) => (None, Some(checksum)),
         };
-        Self { name, checksum }
+        Self { name, checksum, is_rival }
     }
 }
 
