@@ -271,6 +271,9 @@ async fn initialize_and_publish_catalog(
     let may_bootstrap = *bootstrap && running.log.vote().is_none();
     if (is_new && !may_bootstrap) || voters.iter().any(|voter| voter != id) {
         node.inner.contact.schedule_catalog_publication(running, !is_new);
+        if !is_new {
+            wait_until_peers_reported(running).await;
+        }
         return Ok(());
     }
     // The bootstrapping server's Raft ID becomes the cluster ID. This also adds the ID to data dirs
@@ -306,6 +309,17 @@ async fn initialize_and_publish_catalog(
     }
     node.publish_stored_catalog_if_disk_failed().await;
     Ok(())
+}
+
+/// openraft's first metrics are empty, and the status would describe this server as a new one.
+async fn wait_until_peers_reported(consensus: &Consensus) {
+    let wait = consensus.raft.wait(None);
+    let reported = wait.metrics(
+        |it| it.running_state.is_err() || it.membership_config.nodes().next().is_some(),
+        "the stored peers",
+    );
+    // The wait fails only if openraft has stopped.
+    drop(consensus.stopped.run_until_cancelled(reported).await);
 }
 
 /// Waits until the whole log is applied, openraft stops or the disk fails.
