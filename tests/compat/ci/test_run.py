@@ -10,8 +10,9 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 SCRIPTS = [
-    ".ci/cross", ".ci/install", ".ci/lint", ".dist/build", "bin/cargo", "bin/dpkg", "bin/sudo", "tests/package/archive",
-    "tests/package/docker-hosts", "tests/package/run", "tests/past-bugs/run", "tests/previous-release/run",
+    ".ci/cross", ".ci/install", ".ci/lint", ".dist/build", "bin/cargo", "bin/dpkg", "bin/python3", "bin/sudo",
+    "tests/package/archive", "tests/package/docker-hosts", "tests/package/run", "tests/past-bugs/run",
+    "tests/previous-release/run",
 ]
 # FAILING, HANGING and EMPTY are patterns for the command lines that fail, that hang, and that select no test.
 SUBSTITUTE = """#!/usr/bin/env bash
