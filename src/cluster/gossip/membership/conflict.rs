@@ -365,7 +365,8 @@ impl Membership {
         if !matches!(self.local.state, LocalMemberState::Active) {
             return;
         }
-        if has_same_name || matches!(filter, MemberFilter::Rival(name) if *name == local.name) {
+        // The name alone proves nothing: this agent may have called itself before its address changed.
+        if matches!(filter, MemberFilter::Rival(name) if *name == local.name) {
             self.outbox.actions.push(GossipAction::RecordClaimant(other.address));
         }
         let displaced = self.local.displaced_owner.clone().filter(|(_, owner)| *owner == claimant);

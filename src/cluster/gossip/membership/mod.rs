@@ -131,7 +131,7 @@ pub(in crate::gossip) enum GossipAction {
         purpose: ExchangePurpose,
     },
     LogConflict(IdentityConflict),
-    /// An agent at this address has called with this agent's name or node ID.
+    /// An agent at this address stays out of the pool, because it has this agent's name or node ID.
     RecordClaimant(SocketAddr),
     /// Persist these members, so that the agent can rejoin after a restart.
     SaveMembers(Vec<SavedMember>),

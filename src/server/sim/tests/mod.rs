@@ -138,7 +138,7 @@ mod scripts {
         renamed_after_a_crash renamed_server rolled_back_before_joining rolled_back_behind_the_log
         rolled_back_follower
         backups_of_different_times cloned_agent cloned_server cut_off_read_replica import_over_narrow_link
-        large_packets_lost rehearsal_before_a_reboot
+        large_packets_lost own_call_from_a_former_address rehearsal_before_a_reboot
     }
 }
 
