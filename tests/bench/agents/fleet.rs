@@ -95,7 +95,6 @@ struct Response {
 #[derive(Deserialize)]
 struct Page {
     revision: u64,
-    is_over_limit: bool,
     next: Option<(String, String)>,
 }
 
@@ -210,9 +209,6 @@ impl LightAgent {
             }
             if let Some(page) = response.prefetch {
                 let pause = match page {
-                    Page { is_over_limit: true, .. } => {
-                        Duration::from_millis(100) * options.agents.into()
-                    }
                     Page { next: Some(_), .. } => Duration::ZERO,
                     Page { .. } => {
                         PREFETCH_PAUSE_MAX.min(Duration::from_millis(2) * options.agents.into())
@@ -246,7 +242,10 @@ impl LightAgent {
         let request = encode_message(&Request { known, patience, prefetch, is_compact: true });
         let body =
             self.call(RpcMethod::Subscribe, request, patience + Duration::from_secs(3)).await?;
-        Some((decode_message(&body).ok()?, body.len()))
+        let response = decode_message(&body).unwrap_or_else(|error| {
+            panic!("the benchmark's copy of the subscription's format is outdated: {error}")
+        });
+        Some((response, body.len()))
     }
 
     pub(crate) async fn call(
