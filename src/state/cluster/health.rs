@@ -74,7 +74,9 @@ impl ClusterStatus {
             }
             let report = self.reports.iter().find(|report| report.id == peer.id);
             report.is_some_and(|report| {
-                let behind = self.last_log.saturating_sub(report.last_log);
+                // During an import, the local log grows by more than the limit between two reports.
+                let local_log = report.requested_at_log.unwrap_or(self.last_log);
+                let behind = local_log.saturating_sub(report.last_log);
                 report.is_sound
                     && report.last_contact <= contact_max
                     && behind <= settings.max_trailing_logs
@@ -202,6 +204,8 @@ mod tests {
             (PeerReport { id: 3, ..report.clone() }, false),
             (PeerReport { last_contact: late, ..report.clone() }, false),
             (PeerReport { last_log: 749, ..report.clone() }, false),
+            (PeerReport { last_log: 100, requested_at_log: Some(350), ..report.clone() }, true),
+            (PeerReport { last_log: 100, requested_at_log: Some(351), ..report.clone() }, false),
             (PeerReport { is_sound: false, ..report }, false),
         ] {
             let cluster =

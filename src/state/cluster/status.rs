@@ -86,6 +86,9 @@ pub struct PeerReport {
     /// See [`ClusterStatus::findings`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub findings: BTreeMap<u64, AgentProblem>,
+    /// The index of the requesting server's last log entry when it asked for this report.
+    #[serde(skip)]
+    pub requested_at_log: Option<u64>,
 }
 
 /// The facts from which servers determine whether a recovery has superseded their cluster.
@@ -188,6 +191,7 @@ impl ClusterStatus {
             applied: self.applied_index,
             snapshot_chunks: 0,
             findings: self.findings.clone(),
+            requested_at_log: None,
         }
     }
 

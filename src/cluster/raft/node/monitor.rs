@@ -197,6 +197,7 @@ impl PeerMonitor {
         let started = Instant::now();
         let before = consensus.load().metrics();
         let report = request_status_report(&self.network, server, REPORT_TIMEOUT).await;
+        let report = report.map(|it| PeerReport { requested_at_log: before.last_log_index, ..it });
         if let Ok(report) = &report {
             let response_time = started.elapsed();
             if before.current_leader == Some(server.0) {
