@@ -29,7 +29,7 @@ impl Catalog {
         if !node.id.is_empty() {
             self.node_ids.insert(node.id.clone(), name.clone());
         }
-        if let Some(ip) = node.address.ip() {
+        if let Some(ip) = node.address.dns_ip() {
             self.node_addresses.insert((ip, name.clone()));
         }
         if let Some(entry) = self.nodes.get_mut(&name) {
@@ -221,7 +221,7 @@ impl Catalog {
         if self.node_ids.get(&node.id) == Some(&node.name) {
             self.node_ids.remove(&node.id);
         }
-        if let Some(ip) = node.address.ip() {
+        if let Some(ip) = node.address.dns_ip() {
             self.node_addresses.remove(&(ip, node.name.clone()));
         }
     }
@@ -318,5 +318,5 @@ fn remove_check_by_id(checks: &mut Vec<Arc<Check>>, id: &CheckId) {
 }
 
 fn service_ip(service: &Service) -> Option<IpAddr> {
-    service.address.as_ref().and_then(lictor_base::model::address::Address::ip)
+    service.address.as_ref().and_then(lictor_base::model::address::Address::dns_ip)
 }

@@ -48,7 +48,7 @@ impl Catalog {
             }
         }
         for (ip, name) in &self.node_addresses {
-            if self.nodes.get(name).and_then(|entry| entry.node.address.ip()) != Some(*ip) {
+            if self.nodes.get(name).and_then(|entry| entry.node.address.dns_ip()) != Some(*ip) {
                 violations.push(format!("address {ip} does not belong to node {name}"));
             }
         }
@@ -94,7 +94,7 @@ impl Catalog {
         for (ip, name, node, id) in &self.service_addresses {
             let service = self.nodes.get(node).and_then(|entry| entry.services.get(id));
             let matching = service.filter(|service| service.name == *name);
-            if matching.and_then(|service| service.address.as_ref()?.ip()) != Some(*ip) {
+            if matching.and_then(|service| service.address.as_ref()?.dns_ip()) != Some(*ip) {
                 violations.push(format!("address {ip} does not belong to service {id} on {node}"));
             }
         }

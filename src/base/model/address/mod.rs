@@ -3,7 +3,7 @@
 //!
 //! An address preserves the exact string that was registered, because some clients compare
 //! addresses as strings or append a port to `[::1]`. So `::1` and `[::1]` are different addresses
-//! to the catalog, while DNS uses the parsed form, `Address::ip`. As in Consul, the API accepts any
+//! to the catalog, while DNS uses the parsed form, `Address::dns_ip`. As in Consul, the API accepts any
 //! string, even an empty one; DNS omits an address that is neither an IP address nor a host name.
 
 use std::fmt;
@@ -160,6 +160,13 @@ impl Address {
             Self::NonCanonicalIp(original) => Some(original.ip),
             Self::Host(_) | Self::Text(_) => None,
         }
+    }
+
+    /// Returns the IP address that DNS serves. A program on a dual-stack socket reports an IPv4
+    /// address as `::ffff:10.0.0.5`, which must not appear on the wire (RFC 5156 §2.2).
+    #[must_use]
+    pub fn dns_ip(&self) -> Option<IpAddr> {
+        self.ip().map(|ip| ip.to_canonical())
     }
 }
 

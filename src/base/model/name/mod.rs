@@ -283,6 +283,17 @@ impl NodeName {
         host_name_warning("node", name)
     }
 
+    /// Returns whether each label of the name has only letters, digits, underscores and inner hyphens,
+    /// as the strictest resolvers require.
+    #[must_use]
+    pub fn is_host_name(&self) -> bool {
+        self.as_str().as_bytes().split(|byte| *byte == b'.').all(|label| {
+            label.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(byte))
+                && !label.starts_with(b"-")
+                && !label.ends_with(b"-")
+        })
+    }
+
     /// Returns whether the name is a single DNS label of letters, digits and hyphens (RFC 1123 §2.1).
     #[must_use]
     pub fn is_host_label(&self) -> bool {

@@ -5,6 +5,7 @@
 //! `wan_ipv4` and `wan_ipv6` do the same for clients in other datacenters.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr};
 
 use lictor_base::model::address::Address;
 use lictor_base::model::node::Node;
@@ -54,7 +55,7 @@ impl<'a> EffectiveAddress<'a> {
     }
 
     fn new(address: &'a Address, tagged: DualStackAddress) -> Self {
-        let own_ips = address.ip().map_or_default(DualStackAddress::from);
+        let own_ips = address.dns_ip().map_or_default(DualStackAddress::from);
         Self { address, ips: tagged.fill_missing_from(own_ips), is_node_address: false }
     }
 
@@ -92,11 +93,15 @@ impl NetworkScope {
     }
 
     /// Returns the tagged IPv4 and IPv6 addresses for this network (LAN or WAN). A value of the
-    /// wrong family, such as an IPv6 address in `lan_ipv4`, is ignored.
+    /// wrong family, such as an IPv6 address in `lan_ipv4`, is ignored, except that an IPv4-mapped
+    /// address counts as IPv4 under either tag.
     fn tagged_ips<'t>(self, tagged: impl Fn(&'static str) -> Option<&'t str>) -> DualStackAddress {
-        let parse_tags = |v4, v6| DualStackAddress {
-            v4: tagged(v4).and_then(|text| text.parse().ok()),
-            v6: tagged(v6).and_then(|text| text.parse().ok()),
+        let parse_tags = |v4_tag, v6_tag| {
+            let v4 = tagged(v4_tag).and_then(|text| text.parse::<IpAddr>().ok());
+            let v6 = tagged(v6_tag).and_then(|text| text.parse::<Ipv6Addr>().ok());
+            let v4 = v4.map_or_default(|ip| DualStackAddress::from(ip.to_canonical()));
+            let v6 = v6.map_or_default(|ip| DualStackAddress::from(ip.to_canonical()));
+            DualStackAddress { v4: v4.v4.or(v6.v4), v6: v6.v6 }
         };
         match self {
             Self::Lan => parse_tags("lan_ipv4", "lan_ipv6"),

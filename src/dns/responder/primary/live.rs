@@ -115,7 +115,7 @@ impl LiveZone<'_> {
                 .map(|name| self.build_record(domain.apex.clone(), RData::NS(NS(name)).into()))
                 .collect(),
         );
-        let ips: BTreeSet<_> = servers.iter().filter_map(|node| node.address.ip()).collect();
+        let ips: BTreeSet<_> = servers.iter().filter_map(|node| node.address.dns_ip()).collect();
         visit(
             ips.into_iter()
                 .map(|ip| self.build_record((&domain.name_server).into(), RecordData::Address(ip)))

@@ -398,9 +398,9 @@ impl AnswerContext<'_> {
         }
         let ips = address.ips;
         // Use `HEX.addr.DOMAIN` as the SRV target if the service has its own address, or if the
-        // node name is not a valid DNS name.
+        // node name is not a valid host name. Go's resolver fails the whole lookup for one such target.
         let (key, name) = match node_name {
-            Some(name) if address.is_node_address => {
+            Some(name) if address.is_node_address && node.name.is_host_name() => {
                 (SrvTargetKey::Node(node.name.folded()), name.clone())
             }
             Some(_) | None => {
