@@ -51,7 +51,7 @@
 //! | [dns](lictor_dns) | `zone` | parses zone files and looks up names in them |
 //! | | `signer` | signs the zones of files, with hickory-server |
 //! | | `responder` | turns a DNS query into its response, without sockets or a clock |
-//! | | `forward` | forwards queries for other domains to recursors and caches the answers |
+//! | | `forward` | forwards queries for other domains to their servers or to recursors, and caches the answers |
 //! | [cluster](lictor_cluster) | `outbound` | opens TCP connections to other agents from `bind_addr` |
 //! | | `rpc` | RPC between agents |
 //! | | `raft_threads` | the runtime that isolates Raft from the load of clients |

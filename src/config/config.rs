@@ -290,11 +290,13 @@ impl Config {
             datacenter: self.datacenter.clone(),
             node: node.clone(),
             is_recursive: !self.forward.recursors.is_empty(),
+            forwarded_zones: self.forward.zones.keys().cloned().collect(),
             translate_wan_addrs: self.settings.translate_wan_addrs,
             access: self.dns_access.clone(),
             primary,
             server_zones: zones_of_servers,
             signed_zones: self.dns_signing.apexes().cloned().collect(),
+            invalid_zones: BTreeSet::new(),
             settings: DnsSettings { selection: selection.into(), ..self.dns.clone() },
         }
     }

@@ -167,6 +167,7 @@ impl Config {
             "DNSEnableBrowsing": self.dns.enable_browsing,
             "DNSEnableIdentity": self.dns.enable_identity,
             "DNSMaxUDPSize": self.dns.max_udp_size,
+            "DNSForwardZones": self.forwarded_zones_json(),
             "DNSMaxStale": format!("{}s", self.dns.stale_age_max.as_secs()),
             "DNSARecordLimit": self.dns.a_record_limit,
             "DNSDisableCompression": self.dns.disable_compression,
@@ -189,6 +190,11 @@ impl Config {
             "DNSServiceTTL": self.service_ttl_json(),
             "DNSUDPAnswerLimit": self.dns.udp_answer_limit,
         })
+    }
+
+    fn forwarded_zones_json(&self) -> Value {
+        let zones = self.forward.zones.iter();
+        zones.map(|(apex, servers)| (apex.clone(), to_strings(servers))).collect()
     }
 
     fn general_settings_json(&self) -> Value {

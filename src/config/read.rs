@@ -101,10 +101,11 @@ pub(crate) fn get_duration(object: &ConfigValue, key: &str) -> Option<Duration> 
 
 /// Returns the items of a list, or an empty slice if the key is unset.
 pub(crate) fn get_list<'a>(object: &'a ConfigValue, key: &str) -> &'a [ConfigValue] {
-    match object.get(key).map(|value| &value.kind) {
-        Some(ValueKind::List(items)) => items,
-        _ => &[],
-    }
+    object.get(key).map_or_default(as_list)
+}
+
+pub(crate) fn as_list(value: &ConfigValue) -> &[ConfigValue] {
+    if let ValueKind::List(items) = &value.kind { items } else { &[] }
 }
 
 pub(crate) fn get_strings(object: &ConfigValue, key: &str) -> Vec<String> {

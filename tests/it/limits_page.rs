@@ -119,6 +119,8 @@ fn dns_limits() -> Vec<(&'static str, String)> {
 fn recursor_limits() -> Vec<(&'static str, String)> {
     let seconds = |seconds: u32| format_time(Duration::from_secs(seconds.into()));
     vec![
+        ("forwarded zones", format_count(max::MAP_ENTRIES_MAX)),
+        ("recursors, or servers of one zone", format_count(max::RECURSORS_MAX)),
         ("total forwarding timeout", format_time(max::FORWARD_TIME_MAX)),
         ("concurrent upstream queries", format_count(max::FORWARDS_MAX)),
         (

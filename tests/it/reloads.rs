@@ -415,6 +415,7 @@ const SAMPLE_VALUES: &[(&str, &str)] = &[
     ("dns_config.answers", "{ a = 2 }"),
     ("dns_config.browsing_meta", "[\"path\"]"),
     ("dns_config.enable_truncate", "true"),
+    ("dns_config.forward_zones", "{ test = [\"127.0.0.2\"] }"),
     ("dns_config.max_udp_size", "1232"),
     ("dns_config.recursor_strategy", "\"random\""),
     ("dns_config.service_ttl", "{ a = \"7s\" }"),

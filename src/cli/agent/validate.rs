@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
+use lictor_base::model::config::forward::ForwardConfig;
 use lictor_config::{
     ConfigFormat, ConfigLoadError, ConfigOutline, ConfigSources, LoadedZones, SigningConfig,
     ValidatedConfig,
@@ -63,6 +64,7 @@ pub(crate) fn run(
     let mut zones_dir = flags.zones_dir.clone();
     let mut outline = ConfigOutline::default();
     let mut dynamic_zones = BTreeSet::new();
+    let mut forward = ForwardConfig::default();
     let mut signing = SigningConfig::default();
     if !sources.paths.is_empty() {
         match lictor_config::validate(&sources) {
@@ -85,6 +87,7 @@ pub(crate) fn run(
                 zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
                 outline = loaded.outline;
                 dynamic_zones = loaded.config.dns_primary.zones;
+                forward = loaded.config.forward;
                 signing = loaded.config.dns_signing;
             }
             Err(error) => errors.extend(error.errors),
@@ -93,6 +96,7 @@ pub(crate) fn run(
         return Err(CliError::message("Must specify at least one config file or directory"));
     }
     let mut loaded = zones_dir.as_deref().map_or_default(lictor_config::load_zones);
+    loaded.warn_about_forwarded_zones(&forward);
     let signed = signing.check_zones(&mut loaded);
     if flags.diff {
         outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone), &signed);

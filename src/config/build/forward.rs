@@ -1,6 +1,7 @@
-//! Reads the settings for forwarding DNS queries to recursors.
+//! Reads the settings for forwarding DNS queries to recursors and to the servers of zones.
 
-use std::net::{IpAddr, SocketAddr};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use lictor_base::model::address::Address;
@@ -8,22 +9,31 @@ use lictor_base::model::config::forward::{
     DNS_PORT, DOCKER_RESOLVER, ForwardConfig, Recursor, RecursorStrategy, SYSTEM_RECURSOR,
 };
 use lictor_base::model::limits::{RECURSOR_TIMEOUT_MAX_MS, RECURSORS_MAX};
+use lictor_dns::responder::is_catalog_subdomain;
+use lictor_dns::zone::parse_zone_name;
 
 use crate::build::report_error_at_key;
 use crate::config::Config;
-use crate::error::ConfigError;
+use crate::dns::primary::{is_catalog_domain, labeled_blocks, parse_domain_name};
+use crate::error::{ConfigError, SourceLocation};
 use crate::network::render_template_or_report_error;
 use crate::read::{self, Diagnostics};
-use crate::syntax::value::ConfigValue;
+use crate::syntax::value::{ConfigField, ConfigValue};
 
-/// Reads `recursor`, `recursors` and the recursor options in `dns_config`.
+/// Reads `recursor`, `recursors`, and the forwarded zones and recursor options in `dns_config`.
+/// `config` already has the agent's addresses, domains and zones.
 pub(crate) fn read_forward_config(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
+    config: &Config,
 ) -> ForwardConfig {
+    let key = if root.get("recursors").is_some() { "recursors" } else { "recursor" };
+    let list = ServerList { noun: "recursor", location: read::key_location(root, key), config };
+    let items = root.get("recursor").into_iter().chain(read::get_list(root, "recursors"));
     let mut forward =
-        ForwardConfig { recursors: read_recursors(diagnostics, root), ..Default::default() };
+        ForwardConfig { recursors: list.read(diagnostics, items), ..Default::default() };
     let Some(section) = root.get("dns_config") else { return forward };
+    forward.zones = read_forwarded_zones(diagnostics, section, config);
     if let Some(timeout) = read::get_duration(section, "recursor_timeout") {
         let timeout_max = Duration::from_millis(RECURSOR_TIMEOUT_MAX_MS);
         if timeout.is_zero() || timeout_max < timeout {
@@ -50,18 +60,153 @@ pub(crate) fn read_forward_config(
     forward
 }
 
-/// Rejects a recursor that is this agent's own DNS listener, because queries would be forwarded in
-/// a loop.
-///
-/// Only the configured listen addresses are compared here. A loop through an address or port that
-/// is only known at runtime is detected after the listener is bound.
-pub(crate) fn reject_recursor_loops(
+fn read_forwarded_zones(
     diagnostics: &mut Diagnostics,
-    root: &ConfigValue,
+    section: &ConfigValue,
     config: &Config,
-) {
-    for recursor in &config.forward.recursors {
-        let Recursor::Address(address) = recursor else { continue };
+) -> BTreeMap<String, Vec<Recursor>> {
+    let mut zones = BTreeMap::new();
+    for ConfigField { key, location, value } in labeled_blocks(section, "forward_zones") {
+        let apex = match parse_forwarded_apex(key, location, config) {
+            Ok(apex) => apex,
+            Err(error) => {
+                diagnostics.report(error, "");
+                continue;
+            }
+        };
+        let items = read::as_list(value);
+        if items.iter().all(|item| read::as_str(item).unwrap_or_default().trim().is_empty()) {
+            let error =
+                ConfigError::at(location, format!("the forwarded zone `{key}` has no server"));
+            diagnostics
+                .report(error.with_hint("list its name servers, such as [\"10.0.0.53\"]"), "");
+        }
+        let servers =
+            ServerList { noun: "server", location, config }.read(diagnostics, items.iter());
+        if zones.insert(apex, servers).is_some() {
+            let error = ConfigError::at(location, format!("the zone `{key}` is forwarded twice"));
+            diagnostics.report(error.with_hint("list all its servers under one spelling"), "");
+        }
+    }
+    zones
+}
+
+/// Returns the lowercase apex of a zone that may be forwarded.
+fn parse_forwarded_apex(
+    text: &str,
+    location: &SourceLocation,
+    config: &Config,
+) -> Result<String, ConfigError> {
+    let refuse = |reason: &str, hint: &str| {
+        Err(ConfigError::at(location, format!("`{text}` cannot be forwarded: {reason}"))
+            .with_hint(hint))
+    };
+    if text == "." {
+        return refuse("it is the root", "set `recursors` for all other names");
+    }
+    // These would be valid labels, but are the notations of other resolvers, and would match nothing.
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./".contains(it);
+    let is_network = text.split('/').next().is_some_and(|it| it.parse::<IpAddr>().is_ok());
+    if is_network {
+        return refuse(
+            "it is not a domain name",
+            "write the reverse zone of 10.0.9.0/24 as `9.0.10.in-addr.arpa`",
+        );
+    }
+    if !text.chars().all(is_plain) || text.starts_with(['.', '/']) {
+        return refuse(
+            "it is not a domain name",
+            "write a name such as `corp.example`, in ASCII; it includes all names below it",
+        );
+    }
+    let apex = parse_domain_name(text, location)?;
+    let has_catalog_names = |domain: &String| {
+        let names = parse_zone_name(&apex).zip(parse_zone_name(domain));
+        names.is_some_and(|(apex, domain)| is_catalog_subdomain(&apex, &domain, &config.datacenter))
+    };
+    if is_catalog_domain(&apex, config)
+        || config.alt_domain.iter().chain([&config.domain]).any(has_catalog_names)
+    {
+        return refuse(
+            "the agent serves its names from the catalog",
+            "remove it, or give the agent another `domain`",
+        );
+    }
+    if config.dns_primary.zones.contains(&apex) || config.dns_signing.apexes().any(|it| *it == apex)
+    {
+        return refuse(
+            "it is also in `dns_zones` or `dns_signing`",
+            "remove one of the two entries",
+        );
+    }
+    Ok(apex)
+}
+
+/// The recursors, or the servers of one forwarded zone.
+struct ServerList<'a> {
+    /// What messages call one of the servers.
+    noun: &'static str,
+    location: &'a SourceLocation,
+    config: &'a Config,
+}
+
+impl ServerList<'_> {
+    /// Reads the list's items, removing duplicates.
+    fn read<'v>(
+        &self,
+        diagnostics: &mut Diagnostics,
+        items: impl Iterator<Item = &'v ConfigValue>,
+    ) -> Vec<Recursor> {
+        let noun = self.noun;
+        let mut found = Vec::new();
+        for item in items {
+            let text = read::as_str(item).unwrap_or_default();
+            let label = format!("{noun}s");
+            let Some(text) =
+                render_template_or_report_error(diagnostics, &item.location, &label, text)
+            else {
+                continue;
+            };
+            // Consul accepts several space-separated recursors in one string.
+            for word in text.split_whitespace() {
+                match parse_recursor(word) {
+                    Ok(recursor) if !found.contains(&recursor) => found.push(recursor),
+                    Ok(_) => {}
+                    Err(reason) => {
+                        let hint = if word.contains(',') {
+                            format!(
+                                "put each {noun} in a separate string: [\"9.9.9.9\", \"1.1.1.1\"]"
+                            )
+                        } else {
+                            "write `9.9.9.9`, `[2620:fe::fe]:53`, `dns.example.com` or `system`"
+                                .to_owned()
+                        };
+                        let error =
+                            ConfigError::at(&item.location, format!("{noun} `{word}` {reason}"));
+                        diagnostics.report(error.with_hint(hint), "");
+                    }
+                }
+            }
+        }
+        if RECURSORS_MAX < found.len() {
+            let text = format!("more than {RECURSORS_MAX} {noun}s are configured");
+            diagnostics.report(ConfigError::at(self.location, text), "");
+        }
+        for server in found.iter().filter(|it| self.is_own_listener(it)) {
+            let text = format!("{noun} `{server}` is this agent's own DNS address");
+            let error = ConfigError::at(self.location, text);
+            diagnostics
+                .report(error.with_hint("use another DNS server, or change `ports.dns`"), "");
+        }
+        found
+    }
+
+    /// Returns whether queries would be forwarded in a loop.
+    ///
+    /// Only the configured listen addresses are compared here. A loop through an address or port that
+    /// is only known at runtime is detected after the listener is bound.
+    fn is_own_listener(&self, server: &Recursor) -> bool {
+        let Recursor::Address(address) = server else { return false };
         let is_local = |listener: &IpAddr| {
             *listener == address.ip()
                 || (listener.is_unspecified()
@@ -69,53 +214,13 @@ pub(crate) fn reject_recursor_loops(
                     && address.ip() != DOCKER_RESOLVER
                     && listener.is_ipv4() == address.is_ipv4())
         };
-        if config.ports.dns == Some(address.port()) && config.dns_addrs().iter().any(is_local) {
-            let key = if root.get("recursors").is_some() { "recursors" } else { "recursor" };
-            let error = ConfigError::at(
-                read::key_location(root, key),
-                format!("recursor `{recursor}` is this agent's own DNS address"),
-            );
-            diagnostics
-                .report(error.with_hint("use another DNS server, or change `ports.dns`"), "");
-        }
+        self.config.ports.dns == Some(address.port())
+            && self.config.dns_addrs().iter().any(is_local)
     }
 }
 
-/// Reads `recursor` and `recursors`, removing duplicates.
-fn read_recursors(diagnostics: &mut Diagnostics, root: &ConfigValue) -> Vec<Recursor> {
-    let mut found = Vec::new();
-    let single = root.get("recursor").into_iter();
-    for item in single.chain(read::get_list(root, "recursors")) {
-        let text = read::as_str(item).unwrap_or_default();
-        let Some(text) =
-            render_template_or_report_error(diagnostics, &item.location, "recursors", text)
-        else {
-            continue;
-        };
-        // Consul accepts several space-separated recursors in one string.
-        for word in text.split_whitespace() {
-            match parse_recursor(word) {
-                Ok(recursor) if !found.contains(&recursor) => found.push(recursor),
-                Ok(_) => {}
-                Err(text) => {
-                    let hint = if word.contains(',') {
-                        "put each recursor in a separate string: [\"9.9.9.9\", \"1.1.1.1\"]"
-                    } else {
-                        "write `9.9.9.9`, `[2620:fe::fe]:53`, `dns.example.com` or `system`"
-                    };
-                    diagnostics.report(ConfigError::at(&item.location, text).with_hint(hint), "");
-                }
-            }
-        }
-    }
-    if RECURSORS_MAX < found.len() {
-        let text = format!("more than {RECURSORS_MAX} recursors are configured");
-        report_error_at_key(diagnostics, root, "recursors", &text);
-    }
-    found
-}
-
-fn parse_recursor(text: &str) -> Result<Recursor, String> {
+/// Parses one server. The error is a predicate for a message.
+fn parse_recursor(text: &str) -> Result<Recursor, &'static str> {
     if text.eq_ignore_ascii_case(SYSTEM_RECURSOR) {
         return Ok(Recursor::System);
     }
@@ -124,30 +229,45 @@ fn parse_recursor(text: &str) -> Result<Recursor, String> {
     let address = match (text.parse::<SocketAddr>(), bare.parse::<IpAddr>()) {
         (Ok(address), _) => address,
         (_, Ok(addr)) => SocketAddr::new(addr, DNS_PORT),
-        _ => return parse_recursor_host(text),
+        _ => {
+            let recursor =
+                if bare.contains('%') { parse_scoped_address(bare) } else { parse_host(text) };
+            return recursor.ok_or("is not an IP address or host name with an optional port");
+        }
     };
     if address.port() == 0 || address.ip().is_unspecified() || address.ip().is_multicast() {
-        return Err(format!("recursor `{text}` must be a unicast address with a nonzero port"));
+        return Err("must be a unicast address with a nonzero port");
     }
     Ok(Recursor::Address(address))
 }
 
-/// Parses a recursor given as `host` or `host:port`.
-fn parse_recursor_host(text: &str) -> Result<Recursor, String> {
-    let (host, port) = match text.split_once(':') {
-        Some((host, port)) => (host, port.parse().ok().filter(|port| *port != 0)),
-        None => (text, Some(DNS_PORT)),
+/// Parses `fe80::1%eth0` or `[fe80::1%eth0]:53`. The interface is looked up at run time, because it
+/// may appear later.
+fn parse_scoped_address(text: &str) -> Option<Recursor> {
+    let (host, port) = match text.strip_prefix('[').and_then(|it| it.split_once("]:")) {
+        Some((host, port)) => (host, parse_port(port)?),
+        None => (text, DNS_PORT),
     };
-    // Reject a host whose last label is numeric, such as `1.1.1`. It is probably a mistyped IP
+    let (ip, interface) = host.split_once('%')?;
+    let is_valid = ip.parse::<Ipv6Addr>().ok()?.is_unicast_link_local()
+        && !interface.is_empty()
+        && !interface.contains([':', '%', '/', '[', ']']);
+    is_valid.then(|| Recursor::Host(host.to_owned(), port))
+}
+
+/// Parses `host` or `host:port`.
+fn parse_host(text: &str) -> Option<Recursor> {
+    let (host, port) = match text.split_once(':') {
+        Some((host, port)) => (host, parse_port(port)?),
+        None => (text, DNS_PORT),
+    };
+    // A host whose last label is numeric, such as `1.1.1`, is not usable. It is probably a mistyped IP
     // address, although libc would accept it.
-    let last = host.strip_suffix('.').unwrap_or(host).rsplit('.').next().unwrap_or_default();
-    let is_number = last.bytes().all(|byte| byte.is_ascii_digit());
-    match port {
-        Some(port) if matches!(Address::new(host), Ok(Address::Host(_))) && !is_number => {
-            Ok(Recursor::Host(host.to_owned(), port))
-        }
-        _ => Err(format!(
-            "recursor `{text}` is not an IP address or host name with an optional port"
-        )),
-    }
+    let address = Address::new(host).ok()?;
+    (matches!(address, Address::Host(_)) && address.is_usable())
+        .then(|| Recursor::Host(host.to_owned(), port))
+}
+
+fn parse_port(text: &str) -> Option<u16> {
+    text.parse().ok().filter(|port| *port != 0)
 }

@@ -61,8 +61,7 @@ pub(crate) fn build_config(
     dns::read_domains(diagnostics, root, &mut config);
     config.dns_primary = primary::read_dns_primary_config(diagnostics, root, &config);
     config.dns_signing = signing::read_signing_config(diagnostics, root, &config);
-    config.forward = forward::read_forward_config(diagnostics, root);
-    forward::reject_recursor_loops(diagnostics, root, &config);
+    config.forward = forward::read_forward_config(diagnostics, root, &config);
     config.acl = acl::read_acl_config(diagnostics, root);
     config.encryption = encryption::read_gossip_encryption(diagnostics, root);
     let issuance = auto_encrypt::read_issuance(diagnostics, root, &config);

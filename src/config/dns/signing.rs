@@ -84,7 +84,11 @@ impl SigningConfig {
             let zone = match result {
                 Ok(zone) => Some(zone),
                 Err(error) => {
-                    loaded.rejected.push(RejectedZone { path: path.clone(), errors: vec![error] });
+                    loaded.rejected.push(RejectedZone {
+                        path: path.clone(),
+                        apex: Some(apex.clone()),
+                        errors: vec![error],
+                    });
                     previous.cloned()
                 }
             };

@@ -8,6 +8,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use lictor_base::model::config::forward::ForwardConfig;
 use lictor_base::model::limits::{CONFIG_FILES_MAX, ZONE_BYTES_MAX};
 use lictor_dns::zone::{
     self, AnomalyReport, IncludeResolver, IncludedFile, ParsedZone, StaticZone, ZoneParseError,
@@ -33,6 +34,8 @@ pub struct LoadedZones {
 pub struct RejectedZone {
     /// The file, or the directory if it could not be listed.
     pub path: PathBuf,
+    /// The zone that the file was meant to define, in lowercase, as far as that is known.
+    pub apex: Option<String>,
     /// The reasons why loading failed. Never empty.
     pub errors: Vec<ConfigError>,
 }
@@ -41,6 +44,19 @@ impl LoadedZones {
     /// Returns the errors of all rejected files, followed by `signing_errors`.
     pub fn errors(&self) -> impl Iterator<Item = &ConfigError> {
         self.rejected.iter().flat_map(|rejected| &rejected.errors).chain(&self.signing_errors)
+    }
+
+    /// Adds a warning for each zone that is also forwarded, because its file takes precedence.
+    pub fn warn_about_forwarded_zones(&mut self, forward: &ForwardConfig) {
+        for (path, zone) in &self.zones {
+            let apex = zone.folded_apex();
+            if forward.zones.contains_key(&apex) {
+                let text = format!("`{apex}` is served from this file, so it is not forwarded");
+                let warning = ConfigError::at(&file_location(path), text);
+                self.warnings
+                    .push(warning.with_hint("remove the file, or the zone from `forward_zones`"));
+            }
+        }
     }
 
     /// Returns the loaded zones, plus the previous version of each zone whose file is now rejected.
@@ -85,7 +101,11 @@ pub fn load_zones(dir: &Path) -> LoadedZones {
             zones
         }
         Err(error) => {
-            loaded.rejected.push(RejectedZone { path: dir.to_owned(), errors: vec![error] });
+            loaded.rejected.push(RejectedZone {
+                path: dir.to_owned(),
+                apex: None,
+                errors: vec![error],
+            });
             return loaded;
         }
     };
@@ -109,14 +129,19 @@ pub fn load_zones(dir: &Path) -> LoadedZones {
                         );
                         let error = ConfigError::at(&file_location(&path), text)
                             .with_hint("keep one of the files");
-                        loaded.rejected.push(RejectedZone { path, errors: vec![error] });
+                        loaded.rejected.push(RejectedZone {
+                            path,
+                            apex: Some(zone.folded_apex()),
+                            errors: vec![error],
+                        });
                     }
                 }
             }
-            Err(ZoneParseError { errors, warnings, anomalies: odd }) => {
+            Err(ZoneParseError { apex, errors, warnings, anomalies: odd }) => {
                 loaded.warnings.extend(warnings);
                 odd_records.merge(odd);
-                loaded.rejected.push(RejectedZone { path, errors });
+                let apex = apex.map(|apex| zone::folded_name(&apex));
+                loaded.rejected.push(RejectedZone { path, apex, errors });
             }
         }
     }
@@ -131,15 +156,16 @@ pub fn load_zones(dir: &Path) -> LoadedZones {
 /// Returns a [`ZoneParseError`] with all errors if the file is invalid or cannot be read.
 pub fn load_zone(path: &Path) -> Result<ParsedZone, ZoneParseError> {
     let name = path.display().to_string();
+    let origin = path.file_name().and_then(|name| name.to_str()).and_then(origin_from_file_name);
+    let origin = origin.and_then(zone::parse_zone_name);
     let bytes = read_file_bounded(path, &Arc::from(name.as_str()), zone_file_bytes_max()).map_err(
         |error| ZoneParseError {
+            apex: origin.clone().map(Box::new),
             errors: vec![error],
             warnings: Vec::new(),
             anomalies: AnomalyReport::default(),
         },
     )?;
-    let origin = path.file_name().and_then(|name| name.to_str()).and_then(origin_from_file_name);
-    let origin = origin.and_then(zone::parse_zone_name);
     zone::parse_zone_file(&name, &bytes, origin.as_ref(), &mut DiskIncludes)
 }
 

@@ -197,6 +197,8 @@ settings! {
         "recursors": Texts, "none", Reload;
         /// a single upstream DNS server, added to `recursors`
         "recursor": Text, "none", Reload;
+        /// DNS servers for the names of a domain, which are [never sent to `recursors`](resolvers.md#forward-a-domain-to-its-own-servers)
+        "dns_config.forward_zones": MapOfTexts, "none", Reload;
         /// order in which recursors are tried: `sequential` or `random`
         "dns_config.recursor_strategy": Text, "`sequential`", Reload;
         /// how long to wait for a recursor before trying the next

@@ -7,7 +7,8 @@ use thiserror::Error;
 
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum ForwardError {
-    /// A recursor is one of this agent's listeners, so every query would loop.
+    /// A recursor, or a server of a forwarded zone, is one of this agent's listeners, so every query
+    /// would loop.
     #[error("recursor `{0}` is this agent itself")]
     OwnListener(SocketAddr),
 }

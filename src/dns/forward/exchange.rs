@@ -32,7 +32,7 @@ pub(in crate::forward) async fn exchange_with_recursor(
     time_limit: Duration,
 ) -> io::Result<ReplyVerdict> {
     if transport == QueryTransport::Tcp {
-        // Boxed, so that this rare case does not enlarge every query in flight.
+        // Boxed, so that this rare case does not enlarge every UDP exchange.
         return Box::pin(timeout(time_limit, exchange_tcp(recursor, sent_query))).await?;
     }
     let socket = sockets.connect(recursor)?;

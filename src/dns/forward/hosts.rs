@@ -1,6 +1,7 @@
-//! Resolves the host names of recursors with the system resolver.
+//! Resolves the host names of servers, and the interfaces of link-local addresses, with the system
+//! resolver.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,15 +17,12 @@ pub(in crate::forward) type HostAddresses = BTreeMap<(String, u16), Vec<SocketAd
 
 /// Resolves all recursors that are configured by host name. If a lookup fails, the addresses in
 /// `previous` are kept.
-pub(in crate::forward) async fn resolve_recursor_host_names(
-    recursors: &[Recursor],
+pub(in crate::forward) async fn resolve_host_names<'a>(
+    recursors: impl Iterator<Item = &'a Recursor>,
     previous: &HostAddresses,
 ) -> HostAddresses {
-    let named = recursors.iter().filter_map(|recursor| match recursor {
-        Recursor::Host(host, port) => Some((host.clone(), *port)),
-        Recursor::Address(_) | Recursor::System => None,
-    });
-    let lookups = named.map(async |name| {
+    let names: BTreeSet<_> = host_names(recursors).collect();
+    let lookups = names.into_iter().map(async |name| {
         let addresses = match resolve_host(&name).await {
             Ok(addresses) => addresses,
             Err(error) => {
@@ -38,6 +36,15 @@ pub(in crate::forward) async fn resolve_recursor_host_names(
         (name, addresses)
     });
     join_all(lookups).await.into_iter().collect()
+}
+
+pub(in crate::forward) fn host_names<'a>(
+    recursors: impl Iterator<Item = &'a Recursor>,
+) -> impl Iterator<Item = (String, u16)> {
+    recursors.filter_map(|recursor| match recursor {
+        Recursor::Host(host, port) => Some((host.clone(), *port)),
+        Recursor::Address(_) | Recursor::System => None,
+    })
 }
 
 async fn resolve_host((host, port): &(String, u16)) -> io::Result<Vec<SocketAddr>> {

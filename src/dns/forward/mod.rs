@@ -1,19 +1,30 @@
-//! Forwards queries for external names to recursors and caches the answers.
+//! Forwards queries for external names to other DNS servers, and caches the answers.
 //!
-//! The `Forwarder` first looks up an `UpstreamQuery` in the `cache`. If the entry is missing or
-//! stale, `upstreams` starts one fetch for all identical queries, `selector` chooses the recursor
-//! and query format, and `exchange` sends the query and waits for a matching reply. `wire` encodes
-//! queries and validates replies, `probe` detects loops, and `address` turns the configuration into
-//! addresses. `health` decides when no recursor is usable. `cache`, `selector`, `health`, `wire`,
-//! `probe` and `address` perform no I/O.
+//! A *route* is a forwarded zone with its servers, or the recursors for all other names. Routes share
+//! all code, so "recursor" below also means a server of a forwarded zone.
+//!
+//! The `Forwarder` selects the route of an `UpstreamQuery` in `routes`, and looks the query up in the
+//! `cache`. If the entry is missing or stale, these modules fetch an answer:
+//!
+//! | module | job | decides with |
+//! |---|---|---|
+//! | `upstreams` | starts one fetch for all identical queries | `quota` |
+//! | `failover` | tries the servers in turn | `selector`, `health` |
+//! | `attempt` | tries one server in simpler and simpler forms | `form`, `mixed_case` |
+//! | `exchange` | sends one message and waits for a matching reply | `wire` |
+//!
+//! `prober` tests the servers in the background, and `probe` recognizes loops. `address` turns the
+//! configuration into addresses. These last two, `cache` and the third column perform no I/O.
 //!
 //! Invariants:
-//! - A reply with the wrong source address, port, ID, question or (over UDP) letter case is not
-//!   accepted as an answer (RFC 5452 §9). The forwarder keeps waiting, and retries over TCP after
-//!   [`MISMATCHED_REPLIES_MAX`] such replies.
-//! - If a recursor does not echo the case of the name, this is confirmed over TCP, where off-path
-//!   spoofing is impossible. From then on it is queried in lowercase. A recursor that supports
-//!   neither case echoing nor TCP is unusable.
+//! - A name of a forwarded zone is sent only to that zone's servers, and never gets an answer that
+//!   other servers have given. A route whose servers do not reply cannot delay another one.
+//! - A reply with the wrong source address, port, ID or question is not accepted as an answer (RFC
+//!   5452 §9). The forwarder keeps waiting, and retries over TCP after [`MISMATCHED_REPLIES_MAX`] such
+//!   replies.
+//! - Whatever the C library resolves through a recursor also resolves through the forwarder. A query
+//!   that fails with EDNS and random letter case is repeated without them, with a new port and ID.
+//!   Neither a forged reply nor a slow name makes that the first choice for later queries.
 //! - An answer is cached and served as a whole, and only for its own question. Its records are
 //!   never used for other names, so no bailiwick check is needed.
 //! - Identical concurrent queries share one fetch. An undetected loop therefore causes a timeout
@@ -23,7 +34,7 @@
 //! - Record data passes through unchanged, except that its names are decompressed.
 //! - A client's EDNS options and cookies are not forwarded.
 //!
-//! Limits: [`RECURSORS_MAX`] recursors, [`FORWARDS_MAX`] queries in flight, [`FORWARD_TIME_MAX`]
+//! Limits: [`RECURSORS_MAX`] recursors per route, [`FORWARDS_MAX`] queries in flight, [`FORWARD_TIME_MAX`]
 //! per query, and [`FORWARD_CACHE_BYTES_MAX`] of cached answers. Answers are cached for at most
 //! [`FORWARD_TTL_MAX_SECS`], and served stale for another [`FORWARD_STALE_MAX`] if no recursor
 //! responds.
@@ -45,7 +56,19 @@
 
 mod forwarder;
 
+mod routes;
+
 mod upstreams;
+
+mod quota;
+
+mod failover;
+
+mod attempt;
+
+mod form;
+
+mod mixed_case;
 
 mod exchange;
 
@@ -80,8 +103,7 @@ mod scripted;
 
 pub use self::address::parse_name_servers;
 pub use self::error::ForwardError;
-pub use self::forwarder::{Forwarder, ForwarderStats};
-pub use self::selector::RecursorStatus;
+pub use self::forwarder::{Forwarder, ForwarderHost, PreparedRoutes};
 pub use self::system::is_resolved_stub;
 pub use self::telemetry::count_cached_answer;
 pub use self::wire::ServerQuery;

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
-use hickory_proto::rr::rdata::{A, CNAME, SOA};
+use hickory_proto::rr::rdata::{A, CNAME, NS, SOA};
 use hickory_proto::rr::{Name, RData, Record};
 use hickory_proto::serialize::binary::BinEncodable;
 use parking_lot::Mutex;
@@ -13,6 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::task::JoinSet;
 
+use crate::forward::form::QueryForm;
 use crate::forward::forwarder::Forwarder;
 use crate::forward::probe;
 use crate::forward::wire::QueryTransport;
@@ -48,6 +49,12 @@ pub(in crate::forward) enum ScriptedAction {
     Short,
     /// Sends an empty answer with the TC bit set.
     Truncated,
+    /// Responds with this rcode and no question.
+    BareHeader(ResponseCode),
+    /// Names a root server, without the flags AA and RA.
+    Referral,
+    /// Sends no records, and neither of the flags AA and RA.
+    Lame,
 }
 
 pub(in crate::forward) struct ScriptedRecursor {
@@ -73,20 +80,33 @@ pub(in crate::forward) enum ProbeBehavior {
     NxDomain,
     /// Forwards the probe back to the forwarder under test.
     LoopBack(Arc<Mutex<Option<Arc<Forwarder>>>>),
+    /// Responds to probes and all other queries according to their form, instead of the script.
+    ByForm(fn(QueryForm) -> &'static [ScriptedAction]),
 }
 
 /// The remaining scripted actions and the log of received queries, shared by the mock recursor's
 /// UDP and TCP tasks.
 struct ScriptedAnswers {
-    udp: Mutex<VecDeque<&'static [ScriptedAction]>>,
-    tcp: Mutex<VecDeque<&'static [ScriptedAction]>>,
+    udp: Mutex<Script>,
+    tcp: Mutex<Script>,
     received: Arc<Mutex<Vec<RecordedQuery>>>,
     probe_behavior: ProbeBehavior,
 }
 
+struct Script {
+    current: &'static [ScriptedAction],
+    remaining: VecDeque<&'static [ScriptedAction]>,
+}
+
+impl Script {
+    fn new(lists: &[&'static [ScriptedAction]]) -> Mutex<Self> {
+        Mutex::new(Self { current: &[], remaining: lists.iter().copied().collect() })
+    }
+}
+
 impl ScriptedRecursor {
     /// Starts a recursor that performs one list of actions per query. The last list repeats for all
-    /// further queries.
+    /// further queries. A retry in a simpler form gets the same actions as the query before it.
     pub(in crate::forward) async fn start(
         udp: &[&'static [ScriptedAction]],
         tcp: &[&'static [ScriptedAction]],
@@ -120,8 +140,8 @@ impl ScriptedRecursor {
         let address = udp_socket.local_addr().unwrap();
         let received = Arc::<Mutex<Vec<RecordedQuery>>>::default();
         let script = Arc::new(ScriptedAnswers {
-            udp: Mutex::new(udp.iter().copied().collect()),
-            tcp: Mutex::new(tcp.iter().copied().collect()),
+            udp: Script::new(udp),
+            tcp: Script::new(tcp),
             received: Arc::clone(&received),
             probe_behavior,
         });
@@ -131,16 +151,36 @@ impl ScriptedRecursor {
         Self { address, received, tasks }
     }
 
-    /// Returns the transport of each received query, separated by spaces.
+    /// Returns the transport of each received query, and its form unless that is the full one.
     pub(in crate::forward) fn format_received_transports(&self) -> String {
         let names: Vec<_> = self
             .received
             .lock()
             .iter()
-            .map(|received| transport_name(received.transport))
+            .map(|received| match received.form() {
+                QueryForm::Full => transport_name(received.transport).to_owned(),
+                form => format!("{}/{form:?}", transport_name(received.transport)),
+            })
             .collect();
         names.join(" ")
     }
+}
+
+impl RecordedQuery {
+    /// The forwarder must not leave a name in lowercase by chance.
+    fn form(&self) -> QueryForm {
+        let has_uppercase =
+            self.query.queries[0].name().iter().flatten().any(u8::is_ascii_uppercase);
+        match self.query.edns {
+            None => QueryForm::Plain,
+            Some(_) if has_uppercase => QueryForm::Full,
+            Some(_) => QueryForm::Lowercase,
+        }
+    }
+}
+
+fn is_liveness_probe(query: &Message) -> bool {
+    !query.metadata.recursion_desired
 }
 
 fn transport_name(transport: QueryTransport) -> &'static str {
@@ -165,7 +205,12 @@ impl ScriptedAnswers {
     /// tests for forwarding loops is answered separately, and neither is logged nor uses up a list.
     fn take_actions_for_query(&self, received: RecordedQuery) -> &'static [ScriptedAction] {
         let name = received.query.queries[0].name();
-        if name.is_localhost() {
+        if let ProbeBehavior::ByForm(behavior) = self.probe_behavior
+            && (is_liveness_probe(&received.query) || probe::nonce_from_probe_name(name).is_some())
+        {
+            return behavior(received.form());
+        }
+        if is_liveness_probe(&received.query) {
             return &[ScriptedAction::NxDomain];
         }
         if probe::nonce_from_probe_name(name).is_some() {
@@ -183,14 +228,18 @@ impl ScriptedAnswers {
             }
             return &[ScriptedAction::NxDomain];
         }
-        let mut remaining =
-            (if received.transport == QueryTransport::Udp { &self.udp } else { &self.tcp }).lock();
-        self.received.lock().push(received);
-        if 1 < remaining.len() {
-            remaining.pop_front().unwrap()
-        } else {
-            remaining.front().copied().unwrap()
+        if let ProbeBehavior::ByForm(behavior) = self.probe_behavior {
+            let actions = behavior(received.form());
+            self.received.lock().push(received);
+            return actions;
         }
+        let mut script =
+            (if received.transport == QueryTransport::Udp { &self.udp } else { &self.tcp }).lock();
+        if received.form() == QueryForm::Full {
+            script.current = script.remaining.pop_front().unwrap_or(script.current);
+        }
+        self.received.lock().push(received);
+        script.current
     }
 }
 
@@ -296,6 +345,16 @@ pub(in crate::forward) fn build_reply(action: ScriptedAction, query: &Message) -
             return Some(bytes);
         }
         ScriptedAction::Truncated => message.metadata.truncation = true,
+        ScriptedAction::BareHeader(code) => {
+            message.metadata.response_code = code;
+            message.queries.clear();
+            message.edns = None;
+        }
+        ScriptedAction::Referral => {
+            message.metadata.recursion_available = false;
+            message.add_authority(Record::from_rdata(Name::root(), 60, RData::NS(NS(name))));
+        }
+        ScriptedAction::Lame => message.metadata.recursion_available = false,
     }
     Some(message.to_bytes().unwrap())
 }

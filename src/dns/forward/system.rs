@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use fs_err::File;
-use lictor_base::model::config::forward::{ForwardConfig, Recursor};
+use lictor_base::model::config::forward::Recursor;
 use lictor_base::util::text;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::if_nametoindex;
@@ -14,34 +14,49 @@ use nix::net::if_::if_nametoindex;
 use crate::forward::address::{self, ResolverContext};
 use crate::forward::error::ForwardError;
 use crate::forward::forwarder::ForwarderOptions;
-use crate::forward::hosts::HostAddresses;
+use crate::forward::hosts::{HostAddresses, host_names};
 
-/// The result of [`recursor_addresses`].
+/// The addresses of one route's servers, and the lookups that they came from.
 pub(in crate::forward) struct RecursorAddresses {
-    /// The name servers that `system` stands for, including this agent.
+    /// All addresses, in configured order.
+    pub(in crate::forward) all: Vec<SocketAddr>,
+    /// The addresses of the servers that are configured by host name.
+    pub(in crate::forward) hosts: HostAddresses,
+    /// The name servers that `system` stands for, including this agent, if it is configured.
     pub(in crate::forward) system: Vec<SocketAddr>,
-    pub(in crate::forward) addresses: Vec<SocketAddr>,
 }
 
-/// Returns the addresses of the configured recursors.
-///
-/// # Errors
-/// Returns [`ForwardError::OwnListener`] if an explicitly configured address is one of `listeners`.
-pub(in crate::forward) fn recursor_addresses(
-    config: &ForwardConfig,
-    hosts: &HostAddresses,
+impl RecursorAddresses {
+    /// # Errors
+    /// Returns [`ForwardError::OwnListener`] if an explicitly configured address is this agent's.
+    pub(in crate::forward) fn new(
+        configured: &[Recursor],
+        context: &ResolverContext,
+    ) -> Result<Self, ForwardError> {
+        let hosts = host_names(configured.iter()).filter_map(|it| context.hosts.get_key_value(&it));
+        let has_system = configured.contains(&Recursor::System);
+        Ok(Self {
+            all: address::resolve_recursors(configured, context)?,
+            hosts: hosts.map(|(name, addresses)| (name.clone(), addresses.clone())).collect(),
+            system: if has_system { context.system_resolvers.clone() } else { Vec::new() },
+        })
+    }
+}
+
+/// Reads what is needed to find the addresses of the `configured` servers.
+pub(in crate::forward) fn read_context<'a>(
+    mut configured: impl Iterator<Item = &'a Recursor>,
+    hosts: HostAddresses,
     listeners: &[SocketAddr],
     options: &ForwarderOptions,
-) -> Result<RecursorAddresses, ForwardError> {
-    let wants_system = config.recursors.contains(&Recursor::System);
-    let context = ResolverContext {
-        system_resolvers: if wants_system { read_system_resolvers(options) } else { Vec::new() },
-        hosts: hosts.clone(),
+) -> ResolverContext {
+    let has_system = configured.any(|it| *it == Recursor::System);
+    ResolverContext {
+        system_resolvers: if has_system { read_system_resolvers(options) } else { Vec::new() },
+        hosts,
         listeners: listeners.to_vec(),
         local_ips: interface_addresses(),
-    };
-    let addresses = address::resolve_recursors(&config.recursors, &context)?;
-    Ok(RecursorAddresses { system: context.system_resolvers, addresses })
+    }
 }
 
 /// Returns whether the system has name servers, and all of them are among `listeners`.
@@ -49,12 +64,7 @@ pub(in crate::forward) fn is_only_name_server(
     listeners: &[SocketAddr],
     options: &ForwarderOptions,
 ) -> bool {
-    let context = ResolverContext {
-        system_resolvers: read_system_resolvers(options),
-        hosts: HostAddresses::new(),
-        listeners: listeners.to_vec(),
-        local_ips: interface_addresses(),
-    };
+    let context = read_context([Recursor::System].iter(), HostAddresses::new(), listeners, options);
     let servers = &context.system_resolvers;
     !servers.is_empty() && servers.iter().all(|it| context.is_own_listener(*it))
 }

@@ -289,10 +289,10 @@ impl AnswerCache {
         }
         let dependency = match (target.zone, outcome) {
             (
-                MatchedZone::Outside,
-                LookupOutcome::FromRecursor(UpstreamResult::Answered(answer)),
-            ) if context.config.is_compression_enabled() => {
-                CacheDependency::for_recursor_answer(answer, question)
+                MatchedZone::Outside | MatchedZone::Forwarded(_),
+                LookupOutcome::FromRecursor(UpstreamResult::Answered(upstream)),
+            ) if context.config.is_compression_enabled() && !answer.has_followed_cname => {
+                CacheDependency::for_recursor_answer(upstream, question)
             }
             _ => dependency,
         };
@@ -407,6 +407,7 @@ impl CacheDependency {
     ) -> Option<Self> {
         let records = answer.answers.iter().chain(&answer.authorities).chain(&answer.additionals);
         let is_reusable = answer.stale_for.is_none()
+            && !answer.is_error()
             && 1 < records.map(|it| it.ttl).min()?
             && answer.answers.iter().filter(|it| it.record_type().is_ip_addr()).count() <= 1;
         is_reusable.then(|| Self::Recursor(recursion_flags(query)))

@@ -173,6 +173,7 @@ fn follow_cnames(
     let mut names = vec![WireName::from(&section.name.to_name())];
     keep_one_cname(answer, rng);
     while let Some(name) = answer.cname_target.take() {
+        answer.has_followed_cname = true;
         let name = WireName::from(&name);
         // On a loop or an overlong chain, return the records found so far.
         if DNS_CNAME_CHAIN_MAX <= names.len() || names.contains(&name) {
@@ -183,6 +184,10 @@ fn follow_cnames(
         let (mut next, _) = resolve_name(&section, client, context, rng, observer);
         if !next.hosts.is_empty() && !client.is_resolving_host {
             resolve_hosts(&mut next, section.qtype, client, context, rng);
+        }
+        // An answer that begins outside the catalog is not marked as a whole.
+        if next.is_from_catalog && !answer.is_from_catalog && context.is_catalog_stale() {
+            next.ede = Some(ExtendedErrorKind::stale(context.age, next.rcode));
         }
         // If this agent cannot resolve the target, return only the CNAME; the client may be able to
         // resolve it.

@@ -1,16 +1,18 @@
 //! Precomputes the values that the responder derives from `DnsConfig`, so that queries need not.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use foldhash::fast::RandomState;
 use hickory_proto::rr::Name;
 use lictor_base::model::config::dns::{AnswerFormat, DnsConfig};
 
 use crate::responder::record::{parse_host_name, prepend_label};
 use crate::responder::wire::name::WireName;
 use crate::responder::wire::qname::QName;
-use crate::zone::{ApexIndex, parse_zone_name};
+use crate::zone::parse_zone_name;
 
 /// The DNS configuration, with precomputed names and indexes.
 #[derive(Clone, Debug)]
@@ -18,13 +20,19 @@ pub struct ResponderConfig {
     config: DnsConfig,
     domain: CatalogDomain,
     alt_domain: Option<CatalogDomain>,
-    /// The lowercase apexes of the zones in `dns_zones` and `dns_signing`, which are not always
-    /// loaded.
-    dynamic_zones: Vec<WireName>,
-    /// Maps an apex to its index in `dynamic_zones`.
-    dynamic_index: ApexIndex,
+    /// The zones that the configuration names, by their lowercase apex in wire format. The ancestors
+    /// of those apexes map to `None`.
+    zones: HashMap<Box<[u8]>, Option<ConfiguredZone>, RandomState>,
     is_duplicate_cluster: bool,
     pub answer_format: Arc<AnswerFormat>,
+}
+
+/// A zone that exists even while the agent has none of its records.
+#[derive(Clone, Debug)]
+pub(super) enum ConfiguredZone {
+    /// A zone of `dns_zones` or `dns_signing`, or one whose file is invalid.
+    Served(WireName),
+    Forwarded(WireName),
 }
 
 /// A domain that the catalog is served under, with precomputed names that are common in answers.
@@ -51,19 +59,13 @@ impl ResponderConfig {
     pub fn new(config: DnsConfig) -> Self {
         let domain = CatalogDomain::new(&config.domain, &config);
         let alt_domain = config.alt_domain.as_deref().map(|text| CatalogDomain::new(text, &config));
-        let apexes = config.primary.zones.union(&config.server_zones).chain(&config.signed_zones);
-        let mut dynamic_index = ApexIndex::default();
-        let apexes = apexes
-            .filter_map(|apex| parse_zone_name(apex))
-            .filter(|apex| dynamic_index.insert_apex(apex));
-        let dynamic_zones = apexes.map(|apex| WireName::from(&apex)).collect();
+        let zones = index_configured_zones(&config);
         Self {
             answer_format: Arc::new(config.to_answer_format()),
             config,
             domain,
             alt_domain,
-            dynamic_zones,
-            dynamic_index,
+            zones,
             is_duplicate_cluster: false,
         }
     }
@@ -102,22 +104,43 @@ impl ResponderConfig {
         self.domains().filter(is_above).max_by_key(|it| it.label_count)
     }
 
-    /// Returns the longest apex among the configured dynamic zones (`dns_zones`) that is a suffix
-    /// of `name` and has at most `labels` labels. The zone's records need not be loaded.
-    pub(super) fn find_dynamic_zone(&self, name: &QName<'_>, labels: usize) -> Option<&WireName> {
-        if self.dynamic_zones.is_empty() {
+    /// Returns the configured zone with the longest apex that is a suffix of `name` and has at most
+    /// `labels` labels.
+    pub(super) fn find_zone(&self, name: &QName<'_>, labels: usize) -> Option<&ConfiguredZone> {
+        if self.zones.is_empty() {
             return None;
         }
-        self.dynamic_zones
-            .get(self.dynamic_index.find_enclosing_apex_position(&name.to_name(), labels)?)
+        self.enclosing_zones(name, labels).last()
     }
 
-    /// Returns whether a catalog domain or a zone in `dns_zones` is at or below `name`.
+    /// Iterates over the configured zones that contain `name`, from the root down to `labels` labels.
+    fn enclosing_zones(
+        &self,
+        name: &QName<'_>,
+        labels: usize,
+    ) -> impl Iterator<Item = &ConfiguredZone> {
+        let suffixes =
+            (0..=labels).map_while(|count| name.folded().get(name.suffix_offset(count)..));
+        suffixes.map_while(|suffix| self.zones.get(suffix)).flatten()
+    }
+
+    /// Returns whether a catalog domain or a configured zone is at or below `name`.
     pub(super) fn has_apex_at_or_below(&self, name: &QName<'_>) -> bool {
         let mut domains = self.domains().filter_map(|domain| QName::parse(domain.apex.bytes()));
         domains.any(|domain| domain.ends_with(name.folded()))
-            || !self.dynamic_zones.is_empty()
-                && self.dynamic_index.has_apex_at_or_below(&name.to_name())
+            || self.zones.contains_key(name.folded())
+    }
+
+    /// Returns whether the agent forwards `name` if it has no answer of its own.
+    pub(super) fn can_forward(&self, name: &QName<'_>) -> bool {
+        let is_forwarded = |zone: &ConfiguredZone| matches!(zone, ConfiguredZone::Forwarded(_));
+        self.is_recursive || self.enclosing_zones(name, name.label_count()).any(is_forwarded)
+    }
+
+    /// Returns the value of the RA flag. Without it, stub resolvers take an empty answer from a
+    /// forwarded zone for a referral.
+    pub(super) fn offers_recursion(&self) -> bool {
+        self.is_recursive || !self.forwarded_zones.is_empty()
     }
 
     fn domains(&self) -> impl Iterator<Item = &CatalogDomain> {
@@ -128,6 +151,25 @@ impl ResponderConfig {
     pub(super) fn is_compression_enabled(&self) -> bool {
         !self.config.settings.disable_compression
     }
+}
+
+fn index_configured_zones(
+    config: &DnsConfig,
+) -> HashMap<Box<[u8]>, Option<ConfiguredZone>, RandomState> {
+    let mut zones = HashMap::default();
+    let mut insert = |apex: &String, to_zone: fn(WireName) -> ConfiguredZone| {
+        let Some(apex) = parse_zone_name(apex).as_ref().map(WireName::from) else { return };
+        for labels in 0..apex.labels().count() {
+            zones.entry(apex.suffix(labels).bytes().into()).or_insert(None);
+        }
+        zones.insert(apex.bytes().into(), Some(to_zone(apex)));
+    };
+    config.forwarded_zones.iter().for_each(|apex| insert(apex, ConfiguredZone::Forwarded));
+    // The agent's own zone wins over a forwarded one with the same apex.
+    let served =
+        [&config.primary.zones, &config.server_zones, &config.signed_zones, &config.invalid_zones];
+    served.into_iter().flatten().for_each(|apex| insert(apex, ConfiguredZone::Served));
+    zones
 }
 
 impl Deref for ResponderConfig {

@@ -98,6 +98,7 @@ use self::consumers::ConsumerObserver;
 pub use self::query::{BuildQueryError, QueryOptions, build_query};
 use self::reason::ExtendedErrorKind;
 use self::resolve::DnsClient;
+pub use self::target::is_catalog_subdomain;
 use self::upstream::{PendingLookup, UpstreamSource};
 pub use self::wire::cookie::CookieSecret;
 use self::wire::encoded_answer::EncodedAnswer;

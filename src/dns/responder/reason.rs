@@ -8,7 +8,7 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::prepared_query::UnsupportedScope;
 use lictor_state::catalog::selection::FailOpenCounts;
 
-use crate::responder::target::InvalidNameReason;
+use crate::responder::target::{InvalidNameReason, MatchedZone};
 use crate::responder::upstream::UpstreamError;
 
 /// An Extended DNS Error (RFC 8914) attached to a response.
@@ -22,6 +22,8 @@ pub(super) enum ExtendedErrorKind {
     DuplicateCluster,
     /// The name is in a zone of `dns_signing` that has no signatures yet.
     NotSigned,
+    /// The name is in a zone whose file has never been valid.
+    InvalidZone,
     /// The name is outside the served domains and cannot be forwarded to a recursor.
     NotAuthoritative,
     /// The name is outside the served domains, and the query does not have the RD flag.
@@ -30,6 +32,8 @@ pub(super) enum ExtendedErrorKind {
     Prohibited,
     /// No recursor returned a usable answer.
     UpstreamFailed(UpstreamError),
+    /// No server of the name's forwarded zone returned a usable answer.
+    ForwardedZoneFailed(UpstreamError),
     NxDomain(NxDomainReason),
     /// The answer may contain failing instances (`fail_open`).
     FailingOpen(FailOpenCounts),
@@ -56,6 +60,15 @@ impl ExtendedErrorKind {
         if rcode == ResponseCode::NXDomain { Self::StaleNxDomain(age) } else { Self::Stale(age) }
     }
 
+    /// Returns the variant for a name in `zone` that could not be forwarded.
+    pub(super) fn forwarding_failed(failure: UpstreamError, zone: MatchedZone<'_>) -> Self {
+        if matches!(zone, MatchedZone::Forwarded(_)) {
+            Self::ForwardedZoneFailed(failure)
+        } else {
+            Self::UpstreamFailed(failure)
+        }
+    }
+
     pub(super) fn is_stale(self) -> bool {
         matches!(self, Self::Stale(_) | Self::StaleNxDomain(_))
     }
@@ -75,12 +88,15 @@ impl ExtendedErrorKind {
             | Self::DuplicateCluster
             | Self::IncompleteService
             | Self::NotSigned
+            | Self::InvalidZone
             | Self::TooOld(_) => 14,
             Self::Prohibited => 18,
             Self::NotAuthoritative | Self::RecursionNotDesired => 20,
-            Self::UpstreamFailed(UpstreamError::Useless | UpstreamError::Loop) => 22,
-            Self::UpstreamFailed(UpstreamError::Unreachable | UpstreamError::Overloaded)
-            | Self::NoServer => 23,
+            Self::UpstreamFailed(failure) | Self::ForwardedZoneFailed(failure) => match failure {
+                UpstreamError::Useless | UpstreamError::Loop => 22,
+                UpstreamError::Unreachable | UpstreamError::Overloaded => 23,
+            },
+            Self::NoServer => 23,
         }
     }
 }
@@ -94,9 +110,18 @@ impl fmt::Display for ExtendedErrorKind {
                 out.write_str("this cluster may duplicate an earlier one, or is superseded")
             }
             Self::NotSigned => out.write_str("the zone has not been signed yet"),
+            Self::InvalidZone => out.write_str("the zone's file is invalid"),
             Self::NotAuthoritative => out.write_str("the name is outside the served domains"),
             Self::RecursionNotDesired => out.write_str("recursion was not requested"),
             Self::UpstreamFailed(failure) => failure.fmt(out),
+            Self::ForwardedZoneFailed(failure) => out.write_str(match failure {
+                UpstreamError::Unreachable => "no server of the forwarded zone could be reached",
+                UpstreamError::Useless => "no server of the forwarded zone gave an answer",
+                UpstreamError::Loop => "the servers of the forwarded zone forward to this agent",
+                UpstreamError::Overloaded => {
+                    "too many queries for the forwarded zone are in progress"
+                }
+            }),
             Self::Prohibited => out.write_str("client is not permitted"),
             Self::NxDomain(reason) => reason.fmt(out),
             Self::FailingOpen(FailOpenCounts { healthy, instances }) => {

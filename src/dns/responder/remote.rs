@@ -110,7 +110,7 @@ pub(super) fn resolve_reverse_via_server<'k>(
         LookupOutcome::FromServer(UpstreamResult::Failed(_)) => (false, true),
         _ => (true, false),
     };
-    if is_found || !context.config.is_recursive || !client.recursion_desired {
+    if is_found || !context.config.can_forward(&question.name) || !client.recursion_desired {
         return from_server;
     }
     match resolve::resolve_via_recursors(question, client, context) {

@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,14 @@ pub struct UpstreamQuery {
     pub dnssec_ok: bool,
     /// The CD flag, which requests data even if it fails DNSSEC validation (RFC 4035 §3.2.2).
     pub checking_disabled: bool,
+}
+
+impl UpstreamQuery {
+    /// Creates a query without the flags DO and CD.
+    #[must_use]
+    pub fn new(name: Name, qtype: RecordType) -> Self {
+        Self { name, qtype, dnssec_ok: false, checking_disabled: false }
+    }
 }
 
 // `Name` compares and hashes one byte at a time, which dominates the cost of a cache lookup.
@@ -59,6 +68,7 @@ pub(crate) fn has_same_labels<'a>(name: &Name, mut labels: impl Iterator<Item = 
 /// A lookup that the caller must perform before a query can be answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PendingLookup {
+    /// Send a query to the servers of its forwarded zone, or else to the recursors.
     Recursor(UpstreamQuery),
     /// Fetch a service or node that this client agent has not cached yet.
     Excerpt(ExcerptKey),
@@ -176,7 +186,8 @@ pub enum UpstreamResult {
 /// A response from a recursor or server.
 #[derive(Clone, Debug, PartialEq)]
 pub struct UpstreamAnswer {
-    /// Either NOERROR or NXDOMAIN; other rcodes are treated as failures.
+    /// NOERROR or NXDOMAIN. Another rcode occurs only if `answers` has a CNAME, whose target the
+    /// responder may be able to resolve.
     pub rcode: ResponseCode,
     /// The answer section, with the remaining TTLs. Names that equal the query name or share its
     /// suffix may be lowercase, regardless of the case of the query.
@@ -187,6 +198,28 @@ pub struct UpstreamAnswer {
     /// Time since the answer expired, if it is served stale because it could not be refreshed (RFC
     /// 8767).
     pub stale_for: Option<Duration>,
+    /// The recursor, or the server of a forwarded zone, that gave the answer.
+    pub server: Option<SocketAddr>,
+}
+
+impl UpstreamAnswer {
+    /// Creates a fresh answer without records.
+    #[must_use]
+    pub fn empty(rcode: ResponseCode) -> Self {
+        Self {
+            rcode,
+            answers: Vec::new(),
+            authorities: Vec::new(),
+            additionals: Vec::new(),
+            stale_for: None,
+            server: None,
+        }
+    }
+
+    #[must_use]
+    pub fn is_error(&self) -> bool {
+        !matches!(self.rcode, ResponseCode::NoError | ResponseCode::NXDomain)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

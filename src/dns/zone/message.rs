@@ -4,7 +4,7 @@
 //! normalizes some data, moves a TSIG record out of its section, and leaves compression pointers in
 //! the types that it does not know.
 
-use hickory_proto::op::{Edns, Header, Message, Query};
+use hickory_proto::op::{Edns, Header, HeaderCounts, Message, Query};
 use hickory_proto::rr::{DNSClass, Name, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable as _, BinDecoder};
 
@@ -14,37 +14,65 @@ use crate::zone::{decompress_rdata, field};
 #[must_use]
 pub fn decode_message(bytes: &[u8]) -> Option<Message> {
     let mut decoder = BinDecoder::new(bytes);
-    let header = Header::read(&mut decoder).ok()?;
-    let metadata = header.metadata;
-    let counts = header.counts;
+    let (mut message, counts) = decode_through_answers(bytes, &mut decoder)?;
+    decode_after_answers(&mut message, counts, bytes, &mut decoder)?;
+    decoder.is_empty().then_some(message)
+}
+
+/// Decodes a DNS message as stub resolvers do, which read no further than the answer section. A
+/// malformed section after it is omitted, together with all that follows.
+pub(crate) fn decode_message_leniently(bytes: &[u8]) -> Option<Message> {
+    let mut decoder = BinDecoder::new(bytes);
+    let (mut message, counts) = decode_through_answers(bytes, &mut decoder)?;
+    _ = decode_after_answers(&mut message, counts, bytes, &mut decoder);
+    Some(message)
+}
+
+fn decode_through_answers(
+    bytes: &[u8],
+    decoder: &mut BinDecoder<'_>,
+) -> Option<(Message, HeaderCounts)> {
+    let Header { metadata, counts } = Header::read(decoder).ok()?;
     let mut message = Message::new(metadata.id, metadata.message_type, metadata.op_code);
     message.metadata = metadata;
     for _ in 0..counts.queries {
-        message.queries.push(Query::read(&mut decoder).ok()?);
+        message.queries.push(Query::read(decoder).ok()?);
     }
-    let mut section = |count: u16| -> Option<Vec<Record>> {
-        // A record takes about 300 bytes in memory, so avoid a vector's minimum capacity of four.
-        let mut records = Vec::with_capacity(count.min(8).into());
-        for _ in 0..count {
-            records.push(decode_record(bytes, &mut decoder)?);
-        }
-        Some(records)
-    };
-    let is_opt = |record: &Record| record.record_type() == RecordType::OPT;
-    message.answers = section(counts.answers)?;
-    message.authorities = section(counts.authorities)?;
-    message.additionals = section(counts.additionals)?;
-    let mut options: Vec<_> =
-        message.additionals.extract_if(.., |it| is_opt(it)).map(|it| Edns::from(&it)).collect();
-    // RFC 6891 §6.1.1: at most one OPT record, in the additional section.
-    if 1 < options.len() || message.answers.iter().chain(&message.authorities).any(is_opt) {
-        return None;
-    }
-    message.edns = options.pop();
-    if let Some(edns) = &message.edns {
+    message.answers = decode_section(bytes, decoder, counts.answers).filter(|it| lacks_opt(it))?;
+    Some((message, counts))
+}
+
+/// Adds the authority and additional sections to `message`, until one of them is malformed.
+fn decode_after_answers(
+    message: &mut Message,
+    counts: HeaderCounts,
+    bytes: &[u8],
+    decoder: &mut BinDecoder<'_>,
+) -> Option<()> {
+    message.authorities =
+        decode_section(bytes, decoder, counts.authorities).filter(|it| lacks_opt(it))?;
+    let mut additionals = decode_section(bytes, decoder, counts.additionals)?;
+    if let Some(at) = additionals.iter().position(|it| it.record_type() == RecordType::OPT) {
+        let edns = Edns::from(&additionals.remove(at));
         message.metadata.merge_response_code(edns.rcode_high());
+        message.edns = Some(edns);
     }
-    decoder.is_empty().then_some(message)
+    message.additionals = Some(additionals).filter(|it| lacks_opt(it))?;
+    Some(())
+}
+
+fn decode_section(bytes: &[u8], decoder: &mut BinDecoder<'_>, count: u16) -> Option<Vec<Record>> {
+    // A record takes about 300 bytes in memory, so avoid a vector's minimum capacity of four.
+    let mut records = Vec::with_capacity(count.min(8).into());
+    for _ in 0..count {
+        records.push(decode_record(bytes, decoder)?);
+    }
+    Some(records)
+}
+
+/// A message has at most one OPT record, which is in the additional section (RFC 6891 §6.1.1).
+fn lacks_opt(records: &[Record]) -> bool {
+    records.iter().all(|record| record.record_type() != RecordType::OPT)
 }
 
 fn decode_record(message: &[u8], decoder: &mut BinDecoder<'_>) -> Option<Record> {

@@ -106,6 +106,7 @@ pub use self::dnssec_proof::{DnssecProof, ProofRecord};
 pub use self::dynamic::decode_rdata;
 pub use self::lookup::{ChainRecord, GlueRrset, Referral, StaticZone, ZoneAnswer, ZoneOutcome};
 pub use self::message::decode_message;
+pub(crate) use self::message::decode_message_leniently;
 pub use self::presentation::{format_rdata, parse_type_mnemonic, type_mnemonic};
 pub use self::rdata::{decompress_rdata, lowercase_rdata_names};
 pub use self::rdata_rules::is_valid_rdata;
@@ -137,6 +138,8 @@ pub struct ParsedZone {
 /// The diagnostics of a zone that was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ZoneParseError {
+    /// The zone that the file was meant to define: the owner of its SOA, or else its origin.
+    pub apex: Option<Box<Name>>,
     /// Errors in source order. Never empty.
     pub errors: Vec<ConfigError>,
     pub warnings: Vec<ConfigError>,
@@ -160,18 +163,27 @@ pub fn parse_zone_file(
 ) -> Result<ParsedZone, ZoneParseError> {
     let mut reader = ZoneReader::new(files);
     reader.read(name, bytes, origin.cloned());
-    let ZoneReader { sources, mut diagnostics, draft, .. } = reader;
+    let ZoneReader { sources, mut diagnostics, draft, first_origin, .. } = reader;
+    let soa_owner = draft.apex.as_ref().map(|(owner, _)| owner.clone());
     let zone = validate::build_zone(draft, &mut diagnostics);
     let warnings = sources.to_errors_with_locations(&diagnostics.warnings);
     let anomalies = diagnostics.anomaly_report(&sources);
     match zone {
         Some(zone) => Ok(ParsedZone { zone, warnings, anomalies }),
         None => Err(ZoneParseError {
+            apex: soa_owner.or_else(|| guess_apex(origin, first_origin)).map(Box::new),
             errors: sources.to_errors_with_locations(&diagnostics.errors),
             warnings,
             anomalies,
         }),
     }
+}
+
+/// Chooses between the origin that the caller gave, which may come from an arbitrary file name, and
+/// the first `$ORIGIN`, which may be the parent of the apex.
+fn guess_apex(given: Option<&Name>, first_origin: Option<Name>) -> Option<Name> {
+    let given = given.filter(|given| first_origin.as_ref().is_none_or(|it| it.zone_of(given)));
+    given.cloned().or(first_origin)
 }
 
 /// Parses a zone name such as `example.test`. The name is absolute even without a trailing dot.

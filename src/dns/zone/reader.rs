@@ -18,6 +18,8 @@ pub(super) struct ZoneReader<'f> {
     pub(super) sources: SourceMap,
     pub(super) diagnostics: ZoneDiagnostics,
     pub(super) draft: ZoneDraft,
+    /// The first `$ORIGIN` other than the root, which is usually the apex.
+    pub(super) first_origin: Option<Name>,
     /// The value of the most recent `$TTL` directive.
     default_ttl: Option<Ttl>,
     /// The most recent TTL given explicitly on a record.
@@ -52,6 +54,7 @@ impl<'f> ZoneReader<'f> {
             sources: SourceMap::default(),
             diagnostics: ZoneDiagnostics::default(),
             draft: ZoneDraft::default(),
+            first_origin: None,
             default_ttl: None,
             last_explicit_ttl: None,
             include_stack: Vec::new(),
@@ -109,6 +112,9 @@ impl<'f> ZoneReader<'f> {
                             tokens.expect_token("a name")?,
                             context.origin.as_ref(),
                         )?;
+                        if self.first_origin.is_none() && !origin.is_root() {
+                            self.first_origin = Some(origin.clone());
+                        }
                         context.origin = Some(origin);
                         tokens.expect_end()
                     }

@@ -108,7 +108,8 @@ impl ApexIndex {
         0 < self.count && labels_from_root(name).try_fold(&self.tree, NameTree::child).is_some()
     }
 
-    fn position(&self, apex: &Name) -> Option<usize> {
+    /// Returns the position of exactly this apex.
+    pub(crate) fn position(&self, apex: &Name) -> Option<usize> {
         labels_from_root(apex).try_fold(&self.tree, NameTree::child)?.value
     }
 }

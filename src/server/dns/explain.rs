@@ -18,12 +18,13 @@ use lictor_state::catalog::view::ExcerptSet;
 use crate::dns::caller::DnsCaller;
 use crate::dns::fetch::FetchResults;
 use crate::dns::responder::{DnsResponder, UNKNOWN_PORT};
+use crate::dns::servers::ServerResolver;
 
 /// Explains how a query would be answered now, showing only data that `viewer` may read.
 ///
-/// A client agent first fetches the services and nodes that the query needs. Returns `None` if
-/// a lictor server answers the query for the client agent, and an error message for the
-/// user if the query is invalid.
+/// The agent first performs the lookups that the query needs. Returns `None` if a lictor server
+/// answers the query for this client agent, and an error message for the user if the query is
+/// invalid.
 ///
 /// `profile` is set when this server explains a query on behalf of a client agent.
 pub(crate) async fn explain_query(
@@ -41,7 +42,7 @@ pub(crate) async fn explain_query(
     let source = SocketAddr::new(request.client, UNKNOWN_PORT);
     let incoming = IncomingQuery { bytes: &bytes, transport: request.transport, source };
     let caller = DnsCaller::new(request.client, dns.config.load().translate_wan_addrs, profile);
-    let results = fetch_from_servers(dns, &incoming, &caller).await;
+    let results = perform_lookups(dns, &incoming, &caller).await;
     if results.has_server_answer() {
         return Ok(None);
     }
@@ -53,20 +54,42 @@ pub(crate) async fn explain_query(
     explained.map(Some).ok_or_else(|| "the agent does not answer this kind of query".to_owned())
 }
 
-/// Performs the lookups that a client agent needs from the lictor servers to answer a query,
-/// including follow-up lookups. Recursors are not queried.
-async fn fetch_from_servers(
+/// Performs the lookups that a query needs, including follow-up lookups. A server queries no other
+/// datacenter, and none of its recursors for another agent.
+async fn perform_lookups(
     dns: &DnsResponder,
     incoming: &IncomingQuery<'_>,
     caller: &DnsCaller,
 ) -> FetchResults {
     let mut results = FetchResults::default();
-    let Some(servers) = dns.fetcher.servers() else { return results };
-    dns.token.fetch_unless_cached().await;
-    // First refresh the cached services and nodes that the query needs, because they may lag behind
-    // a very recent change.
+    let servers = dns.fetcher.servers();
+    if let Some(servers) = servers {
+        dns.token.fetch_unless_cached().await;
+        refresh_cached_excerpts(dns, servers, incoming).await;
+    } else if caller.is_forwarded_by_other_agent() {
+        return results;
+    }
+    for _ in 0..=DNS_CNAME_CHAIN_MAX {
+        let mut lookups = find_needed_lookups(dns, incoming, &results, None);
+        lookups.retain(|lookup| servers.is_some() || matches!(lookup, PendingLookup::Recursor(_)));
+        if lookups.is_empty() {
+            break;
+        }
+        let forwarded = || dns.to_forwarded_caller(caller);
+        dns.fetcher.perform_lookups(lookups, forwarded, true, &mut results).await;
+    }
+    results
+}
+
+/// Refreshes the cached services and nodes that a query needs, because they may lag behind a very
+/// recent change.
+async fn refresh_cached_excerpts(
+    dns: &DnsResponder,
+    servers: &ServerResolver,
+    incoming: &IncomingQuery<'_>,
+) {
     let empty_view = CachedCatalog::default().view(ExcerptSet::default());
-    let lookups = find_needed_lookups(dns, incoming, &results, Some(&empty_view));
+    let lookups = find_needed_lookups(dns, incoming, FetchResults::NONE, Some(&empty_view));
     let keys = lookups.iter().filter_map(|lookup| match lookup {
         PendingLookup::Excerpt(key) => Some(key),
         PendingLookup::Recursor(_)
@@ -76,16 +99,6 @@ async fn fetch_from_servers(
     });
     let refreshes: Vec<_> = keys.map(|key| servers.refresh_cache_entry(key)).collect();
     join_all(refreshes).await;
-    for _ in 0..=DNS_CNAME_CHAIN_MAX {
-        let mut lookups = find_needed_lookups(dns, incoming, &results, None);
-        lookups.retain(|lookup| !matches!(lookup, PendingLookup::Recursor(_)));
-        if lookups.is_empty() {
-            break;
-        }
-        let forwarded = || dns.to_forwarded_caller(caller);
-        dns.fetcher.perform_lookups(lookups, forwarded, true, &mut results).await;
-    }
-    results
 }
 
 /// Returns the lookups that a query needs beyond `results` and `view`, by default the current one.

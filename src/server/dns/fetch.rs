@@ -151,9 +151,11 @@ impl FetchResults {
     pub(crate) const NONE: &'static Self =
         &Self { from_recursors: Vec::new(), missing: Vec::new(), from_servers: Vec::new() };
 
-    /// Returns whether a lictor server has responded to a forwarded DNS question.
+    /// Returns whether a lictor server has responded to a forwarded DNS question, and that question
+    /// did not go on to a recursor, as a reverse name outside the catalog does.
     pub(crate) fn has_server_answer(&self) -> bool {
-        self.from_servers.iter().any(|(_, result)| is_from_server(result))
+        let went_on = |query| self.from_recursors.iter().any(|(it, _)| it == query);
+        self.from_servers.iter().any(|(query, result)| is_from_server(result) && !went_on(query))
     }
 
     fn extend(&mut self, results: Vec<FetchOutcome>) {

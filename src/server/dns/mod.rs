@@ -51,7 +51,7 @@ use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::spawn_blocking;
 use lictor_cluster::remote::CatalogCache;
 use lictor_config::Config;
-use lictor_dns::forward::{self, Forwarder};
+use lictor_dns::forward::{ForwardError, Forwarder, ForwarderHost, PreparedRoutes};
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::ViewReader;
 use tokio::net::TcpListener;
@@ -134,16 +134,17 @@ impl DnsServer {
             tracing::warn!("`dns_keys` and `dns_secondaries` only take effect on servers");
         }
         let handover = SocketHandover::from_sockets(&sockets);
-        let listeners = sockets.udp.iter().map(|sockets| sockets.address).collect();
-        let questions_max = files.forwarded_queries;
-        let seed = rng.u64(..);
-        let forwarder = Forwarder::new(&config.forward, listeners, questions_max, seed).await?;
-        forwarder.report_problems_to(catalog.problems.clone());
-        let forwarder = Arc::new(forwarder);
+        let host = ForwarderHost {
+            listeners: sockets.udp.iter().map(|sockets| sockets.address).collect(),
+            in_flight_max: files.forwarded_queries,
+            seed: rng.u64(..),
+            problems: catalog.problems.clone(),
+        };
+        let forwarder = Arc::new(Forwarder::new(&config.forward, host).await?);
         let zone_files = ZoneFiles::load(config, clock::now()).await;
         let problems = catalog.problems.clone();
         problems.set(ProblemSource::Zones, zone_files.problems());
-        let dns = config.to_dns_config(node);
+        let dns = zone_files.to_dns_config(config, node);
         let zones = zone_files.zones();
         let diagnostics = &catalog.diagnostics;
         let is_superseded = catalog.backend.raft().is_some_and(|it| it.superseded_by().is_some());
@@ -187,22 +188,27 @@ impl DnsServer {
         Arc::clone(&self.stream.service)
     }
 
-    /// Applies a new configuration to the forwarder.
+    /// Prepares the forwarder's part of a new configuration, for [`Self::reload`].
     /// # Errors
-    /// Returns an error, and changes nothing, if a recursor is this agent itself.
-    pub(crate) async fn reload_forwarder(
+    /// Returns an error if a recursor, or a server of a forwarded zone, is this agent itself.
+    pub(crate) async fn prepare_routes(
         &self,
         config: &Config,
-    ) -> Result<(), forward::ForwardError> {
-        self.forwarder.reconfigure(&config.forward).await
+    ) -> Result<PreparedRoutes, ForwardError> {
+        self.forwarder.prepare(&config.forward).await
     }
 
     /// Applies a new DNS configuration and reloads the zone files.
-    pub(crate) async fn reload(&mut self, config: &Config, node: &NodeName) {
+    pub(crate) async fn reload(
+        &mut self,
+        config: &Config,
+        routes: PreparedRoutes,
+        node: &NodeName,
+    ) {
         let zone_files = self.zone_files.reload(config, clock::now()).await;
-        self.handler
-            .responder
-            .replace_settings_and_zones(config.to_dns_config(node), zone_files.zones());
+        self.forwarder.reconfigure(routes);
+        let dns = zone_files.to_dns_config(config, node);
+        self.handler.responder.replace_settings_and_zones(dns, zone_files.zones());
         self.replace_zone_files(zone_files).await;
     }
 

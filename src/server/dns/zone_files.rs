@@ -1,10 +1,13 @@
 //! Loads a directory of zone files and keeps their signatures current. A zone whose file is broken,
-//! or cannot be signed, keeps its last good version.
+//! or cannot be signed, keeps its last good version. Without one, its names get SERVFAIL.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::config::dns::DnsConfig;
+use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
@@ -23,6 +26,8 @@ pub(crate) struct ZoneFiles {
     signing_count: Option<usize>,
     /// The files that were loaded at startup, if they have yet to be signed.
     unsigned: Option<Arc<(SigningConfig, LoadedZones)>>,
+    /// The zones whose files the last load rejected, including those that have an earlier version.
+    rejected_apexes: BTreeSet<String>,
     /// The first error of each file that the last load rejected, and the errors of `dns_signing`.
     errors: Vec<String>,
     /// The warnings of the last load.
@@ -50,13 +55,15 @@ impl ZoneFiles {
     async fn read_files(&self, config: &Config, now: Now, rrsets_max: usize) -> Self {
         let dir = config.settings.zones_dir.clone();
         let signing = config.dns_signing.clone();
+        let forward = config.forward.clone();
         let count = signing.zone_count();
         let signing_count = (0 < count || self.signing_count.is_some()).then_some(count);
         if dir.is_none() && count == 0 {
             return Self { signing_count, ..Self::default() };
         }
         self.update_on_blocking_thread(move |previous| {
-            let loaded = dir.as_deref().map_or_default(lictor_config::load_zones);
+            let mut loaded = dir.as_deref().map_or_default(lictor_config::load_zones);
+            loaded.warn_about_forwarded_zones(&forward);
             let to_sign = loaded.zones.iter().filter(|(_, zone)| signing.has_zone(zone));
             if to_sign.flat_map(|(_, zone)| zone.rrsets()).count() <= rrsets_max {
                 let previous = Self { signing_count, ..previous.clone() };
@@ -65,8 +72,9 @@ impl ZoneFiles {
             let others = loaded.zones.iter().filter(|(_, zone)| !signing.has_zone(zone));
             let zones = others.map(|(path, zone)| (path.clone(), Arc::new(zone.clone()))).collect();
             tracing::info!("signing zones in the background");
+            let rejected_apexes = rejected_apexes(&loaded);
             let unsigned = Some(Arc::new((signing, loaded)));
-            Self { zones, signing_count, unsigned, ..Self::default() }
+            Self { zones, rejected_apexes, signing_count, unsigned, ..Self::default() }
         })
         .await
     }
@@ -86,12 +94,14 @@ impl ZoneFiles {
             first_errors.chain(&loaded.signing_errors).map(ToString::to_string).collect();
         let load_problems = self.describe_errors(&loaded, &signed);
         let warnings = loaded.warnings.iter().map(ToString::to_string).collect();
+        let rejected_apexes = rejected_apexes(&loaded);
         let zones = loaded.merge_keeping_last_valid_zones(&self.zones);
         let signing_count = self.signing_count;
         let mut files = Self {
             zones,
             signed,
             signing_count,
+            rejected_apexes,
             errors,
             warnings,
             load_problems,
@@ -181,6 +191,15 @@ impl ZoneFiles {
         ZoneSet::new(signed.chain(self.zones.iter().map(|(_, zone)| zone)).cloned())
     }
 
+    /// Returns the DNS settings of `config`, with the zones that have no valid version.
+    pub(super) fn to_dns_config(&self, config: &Config, node: &NodeName) -> DnsConfig {
+        let mut invalid_zones = self.rejected_apexes.clone();
+        for zone in self.zones().iter() {
+            invalid_zones.remove(&zone.folded_apex());
+        }
+        DnsConfig { invalid_zones, ..config.to_dns_config(node) }
+    }
+
     /// Adds the zones as their files define them, and their keys.
     pub(crate) fn add_to_outline(&self, outline: &mut ConfigOutline) {
         outline.add_zones(self.zones.iter().map(|(_, zone)| &**zone), &self.signed);
@@ -228,6 +247,10 @@ impl ZoneFiles {
             self.clone()
         })
     }
+}
+
+fn rejected_apexes(loaded: &LoadedZones) -> BTreeSet<String> {
+    loaded.rejected.iter().filter_map(|file| file.apex.clone()).collect()
 }
 
 fn log_load_results(dir: Option<&Path>, loaded: &LoadedZones) {

@@ -60,13 +60,14 @@ impl RunningAgent {
             tracing::warn!("{warning}");
         }
         let files = settings::configured_services_and_checks(&loaded.config, &self.tokens.store);
-        self.dns.reload_forwarder(&loaded.config).await.map_err(|error| error.to_string())?;
+        let routes =
+            self.dns.prepare_routes(&loaded.config).await.map_err(|error| error.to_string())?;
         let before = self.agent.local();
         self.agent.reload(files).await.map_err(|error| error.to_string())?;
         self.tokens.reload(loaded.config.acl.tokens.clone()).await;
         self.metrics.reload_filters(&loaded.config.metric_names);
         self.cluster.reload(&loaded.config);
-        self.dns.reload(&loaded.config, &self.identity.node).await;
+        self.dns.reload(&loaded.config, routes, &self.identity.node).await;
         self.tls.reload_from(&tls);
         self.watches.apply_watch_definitions(&loaded.config.watches);
         certificates::report_expiring_certificates(&self.tls, &self.problems);
@@ -221,6 +222,7 @@ fn summarize_config_files(
     let (LoadedConfig { config, mut outline, .. }, _) =
         load_config_and_certificates(sources, running)?;
     let mut loaded = config.settings.zones_dir.as_deref().map_or_default(lictor_config::load_zones);
+    loaded.warn_about_forwarded_zones(&config.forward);
     let signed = config.dns_signing.check_zones(&mut loaded);
     if loaded.errors().next().is_some() {
         return Err(ConfigLoadError { errors: loaded.errors().cloned().collect() }.to_string());

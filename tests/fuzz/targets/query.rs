@@ -164,13 +164,7 @@ impl UpstreamSource for Somebody {
         let name = || ask.name.clone();
         let name_of = |text| lictor_dns::zone::parse_zone_name(text).unwrap();
         let told = |rcode, answers, authorities| {
-            let told = UpstreamAnswer {
-                rcode,
-                answers,
-                authorities,
-                additionals: Vec::new(),
-                stale_for: None,
-            };
+            let told = UpstreamAnswer { answers, authorities, ..UpstreamAnswer::empty(rcode) };
             Some(UpstreamResult::Answered(Arc::new(told)))
         };
         let record = |owner: Name, data| Record::from_rdata(owner, 60, data);

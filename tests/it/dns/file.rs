@@ -3,6 +3,7 @@
 use lictor_base::model::locality::Locality;
 use lictor_base::model::named_port::{NamedPort, NamedPorts};
 use lictor_base::model::number::Priority;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hickory_proto::op::ResponseCode;
@@ -28,6 +29,8 @@ pub(super) enum ConformanceStep {
         apex: String,
         text: String,
     },
+    /// A forwarded zone, by its apex with a trailing dot.
+    Forward(String),
     Recursor(ScriptedAnswer),
     /// The staleness of the catalog, in seconds.
     Age(u64),
@@ -65,6 +68,10 @@ pub(super) struct ScriptedAnswer {
 }
 
 impl ScriptedAnswer {
+    pub(super) fn is_in_any(&self, zones: &BTreeSet<String>) -> bool {
+        zones.iter().any(|apex| Name::from_ascii(apex).unwrap().zone_of(&self.name))
+    }
+
     /// Finds the scripted response to `query`. `None` means that the recursor responds with
     /// SERVFAIL.
     pub(super) fn find<'s>(scripts: &'s [Self], query: &UpstreamQuery) -> Option<&'s Self> {
@@ -162,6 +169,7 @@ fn is_startup_step(step: &ConformanceStep) -> bool {
         step,
         ConformanceStep::Config { .. }
             | ConformanceStep::Zone { .. }
+            | ConformanceStep::Forward(_)
             | ConformanceStep::Recursor(_)
     )
 }
@@ -228,6 +236,7 @@ fn parse_step(line: &str) -> Result<ConformanceStep, String> {
         ["zone", ..] => {
             Err("a zone needs a name, with its records on the following lines".to_owned())
         }
+        ["forward", apex] => Ok(ConformanceStep::Forward(format!("{apex}."))),
         ["recursor", name, qtype, rest @ ..] => parse_recursor(name, qtype, rest),
         ["recursor", ..] => Err("a recursor needs a query name and type".to_owned()),
         ["age", seconds] => Ok(ConformanceStep::Age(parse_number("age", seconds)?)),
@@ -502,6 +511,6 @@ const INDENT: &str = "  ";
 const SECTIONS: [&str; 3] = ["answer", "authority", "additional"];
 
 /// The keywords that can start a line, for error messages.
-const KEYWORDS: &str = "config zone recursor age node service check query ?";
+const KEYWORDS: &str = "config zone forward recursor age node service check query ?";
 
 const QUERY_ID: u16 = 0x1c70;

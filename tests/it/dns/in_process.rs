@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hickory_proto::op::ResponseCode;
 use lictor_base::model::address::Address;
 use lictor_base::model::config::dns::{DnsConfig, Proximity, STALE_AGE_MIN, TruncationPolicy};
 use lictor_base::model::health::HealthStatus;
@@ -106,9 +105,13 @@ impl InProcessServer {
             }
             ConformanceStep::Zone { apex, text } => self.add_zone(apex, text)?,
             ConformanceStep::Recursor(script) => {
-                self.config.is_recursive = true;
+                self.config.is_recursive |= !script.is_in_any(&self.config.forwarded_zones);
                 self.responder_config = Arc::new(ResponderConfig::new(self.config.clone()));
                 self.scripts.push(script.clone());
+            }
+            ConformanceStep::Forward(apex) => {
+                self.config.forwarded_zones.insert(apex.clone());
+                self.responder_config = Arc::new(ResponderConfig::new(self.config.clone()));
             }
             ConformanceStep::Age(seconds) => self.age = Duration::from_secs(*seconds),
             ConformanceStep::Node { name, address, meta, tagged, locality } => {
@@ -419,11 +422,12 @@ impl UpstreamSource for ScriptedUpstream<'_> {
         let Some(rcode) = script.rcode else {
             return Some(UpstreamResult::Failed(UpstreamError::Unreachable));
         };
-        if !matches!(rcode, ResponseCode::NoError | ResponseCode::NXDomain) {
+        let [answers, authorities, additionals] = script.sections.clone();
+        let answer =
+            UpstreamAnswer { answers, authorities, additionals, ..UpstreamAnswer::empty(rcode) };
+        if answer.is_error() && answer.answers.is_empty() {
             return Some(UpstreamResult::Failed(UpstreamError::Useless));
         }
-        let [answers, authorities, additionals] = script.sections.clone();
-        let answer = UpstreamAnswer { rcode, answers, authorities, additionals, stale_for: None };
         Some(UpstreamResult::Answered(Arc::new(answer)))
     }
 }

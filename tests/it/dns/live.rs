@@ -4,6 +4,7 @@
 //! real agent registers itself: its node and the `consul` service. The files' own expectations do
 //! not include these entries, and are only checked in-process.
 
+use std::collections::BTreeSet;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::time::Duration;
@@ -22,7 +23,7 @@ use crate::harness::TestAgent;
 /// Runs `file` against a real agent and returns each difference from the in-process reference
 /// server.
 pub(super) fn compare_with_live_agent(file: &ConformanceFile) -> Vec<String> {
-    let LiveAgent { agent, recursor, _zones } = start_live_agent(file);
+    let LiveAgent { agent, upstreams, _zones } = start_live_agent(file);
     let mut reference = InProcessServer::new().unwrap();
     reference.register_local_agent().unwrap();
     let mut differences = Vec::new();
@@ -40,7 +41,7 @@ pub(super) fn compare_with_live_agent(file: &ConformanceFile) -> Vec<String> {
             let actual = match transport {
                 // A recursive answer may arrive after the probe's, so `query_udp` would consider it
                 // ignored.
-                DnsTransport::Udp if recursor.is_some() && expected != "ignored\n" => {
+                DnsTransport::Udp if !upstreams.is_empty() && expected != "ignored\n" => {
                     Some(query_udp_and_wait(agent.dns, &question.bytes))
                 }
                 DnsTransport::Udp => query_udp(agent.dns, &question.bytes),
@@ -50,7 +51,7 @@ pub(super) fn compare_with_live_agent(file: &ConformanceFile) -> Vec<String> {
                 || "ignored\n".to_owned(),
                 |b| text::normalize_for_comparison(&text::format_message(&b)),
             );
-            let mask = |text: &str| match recursor {
+            let mask = |text: &str| match upstreams.first() {
                 Some(_) => mask_ttls(&mask_nondeterminism(text, question)),
                 None => mask_nondeterminism(text, question),
             };
@@ -67,8 +68,8 @@ pub(super) fn compare_with_live_agent(file: &ConformanceFile) -> Vec<String> {
 /// A real agent, with the fake recursor and the zones directory that it uses.
 struct LiveAgent {
     agent: TestAgent,
-    /// `None` if the file has no `recursor` lines.
-    recursor: Option<FakeRecursor>,
+    /// The recursor and the server of the forwarded zones, as far as the file has them.
+    upstreams: Vec<FakeRecursor>,
     _zones: TempDir,
 }
 
@@ -77,6 +78,7 @@ fn start_live_agent(file: &ConformanceFile) -> LiveAgent {
     let mut config = json!({ "dns_config": {} });
     let zones = tempfile::tempdir().unwrap();
     let mut scripts = Vec::new();
+    let mut forwarded_zones = BTreeSet::new();
     for (_, step) in &file.steps {
         match step {
             ConformanceStep::Config { key, value } => apply_setting(&mut config, key, value),
@@ -88,19 +90,33 @@ fn start_live_agent(file: &ConformanceFile) -> LiveAgent {
                 fs_err::write(zones.path().join(format!("{file}.zone")), text).unwrap();
                 config["zones_dir"] = json!(zones.path());
             }
+            ConformanceStep::Forward(apex) => _ = forwarded_zones.insert(apex.clone()),
             ConformanceStep::Recursor(script) => scripts.push(script.clone()),
             _ => {}
         }
     }
-    let recursor = (!scripts.is_empty()).then(|| FakeRecursor::scripted(scripts));
-    if let Some(recursor) = &recursor {
-        config["recursors"] = json!([recursor.address.to_string()]);
+    let (in_zones, outside): (Vec<_>, Vec<_>) =
+        scripts.into_iter().partition(|it| it.is_in_any(&forwarded_zones));
+    let mut upstreams = Vec::new();
+    if !outside.is_empty() {
+        let recursor = FakeRecursor::scripted(outside);
+        config["recursors"] = json!([recursor.address]);
+        upstreams.push(recursor);
+    }
+    if !forwarded_zones.is_empty() {
+        let server = FakeRecursor::scripted(in_zones);
+        for apex in forwarded_zones {
+            config["dns_config"]["forward_zones"][apex] = json!([server.address]);
+        }
+        upstreams.push(server);
+    }
+    if !upstreams.is_empty() {
         // Use a short timeout, because `silent` recursors never respond.
         config["dns_config"]["recursor_timeout"] = json!("1s");
     }
     // Use the reference server's node name. The last `-node` flag takes precedence.
     let agent = TestAgent::dev().args(["-node", "agent", "-hcl", &config.to_string()]).start();
-    LiveAgent { agent, recursor, _zones: zones }
+    LiveAgent { agent, upstreams, _zones: zones }
 }
 
 fn apply_setting(config: &mut Value, key: &str, value: &str) {
@@ -135,6 +151,7 @@ fn registration_request(step: &ConformanceStep) -> Option<(&'static str, &'stati
     match step {
         ConformanceStep::Config { .. }
         | ConformanceStep::Zone { .. }
+        | ConformanceStep::Forward(_)
         | ConformanceStep::Recursor(_)
         | ConformanceStep::Age(_)
         | ConformanceStep::Question(_) => None,

@@ -13,9 +13,11 @@
 //! status NXDOMAIN, flags qr aa rd, 88 bytes
 //! …
 //! ```
-//! - `config`, `zone` and `recursor` must come first, because a real agent reads them at startup.
+//! - `config`, `zone`, `forward` and `recursor` must come first, because a real agent reads them at startup.
 //!   `config` accepts the keys of `dns_config`, plus `domain`, `alt_domain` and `locality`.
 //! - `zone APEX` defines a zone. The zone file follows, indented by two spaces, which are stripped.
+//! - `forward APEX` forwards a zone to a server of its own, which gives the responses that `recursor`
+//!   scripts for the zone's names. The agent has a recursor only if other names are scripted too.
 //! - `recursor NAME TYPE [RCODE|silent] [+do]` scripts the recursor's response to that question;
 //!   with `+do`, only to queries that request DNSSEC records. The records follow, indented, in the
 //!   response format: `answer NAME TTL IN TYPE DATA`, `authority …`, `additional …`. With `silent`
@@ -112,8 +114,10 @@ mod files {
         consul_query_near consul_query_template consul_record_too_large consul_reverse
         consul_service consul_service_defaults consul_service_tags consul_srv
         consul_srv_without_meta consul_stale_off consul_tagged_addresses consul_udp_answer_limit
-        consul_unknown consul_zone_beside lictor_fail_open lictor_host_names lictor_locality
-        lictor_priority lictor_weights reverse_zone_and_catalog rfc1034_aliases rfc1034_occluded
+        consul_unknown consul_zone_beside lictor_fail_open lictor_forward_zones
+        lictor_forward_zones_only lictor_host_names lictor_locality lictor_priority
+        lictor_usable_addresses lictor_weights reverse_zone_and_catalog rfc1034_aliases
+        rfc1034_occluded
         rfc1034_referrals rfc1034_zones rfc1035_malformed rfc1464_meta rfc2181_large_sets
         rfc2308_families rfc2308_negative rfc2308_subzones rfc2782_cname_targets rfc2782_names
         rfc3225_dnssec_ok rfc3597_unknown_types rfc4035_parents rfc4035_signed rfc4035_truncation
@@ -204,7 +208,7 @@ fn malformed_files_fail_with_their_line() {
     check("node n1 192.0.2.1\n", "0: the file has no questions");
     check(
         "nod n1",
-        "1: unknown keyword `nod`; expected one of `config zone recursor age node service check query ?`",
+        "1: unknown keyword `nod`; expected one of `config zone forward recursor age node service check query ?`",
     );
     check("node n1", "1: a node needs a name and an address");
     check("node n1 a..b\n? a A", "1: `a..b` is neither an IP address nor a host name");

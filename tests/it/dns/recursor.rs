@@ -131,9 +131,10 @@ fn serve_tcp(
     }
 }
 
+/// Recognizes the probes for liveness, which clear RD, and those for loops.
 fn is_probe(query: &Message) -> bool {
     let name = query.queries[0].name();
-    name.is_localhost() || name.to_lowercase().to_ascii().ends_with(LOOP_PROBE_SUFFIX)
+    !query.metadata.recursion_desired || name.to_lowercase().to_ascii().contains(LOOP_PROBE_LABEL)
 }
 
 /// Builds the scripted reply to `query`. Returns `None` if the script is `silent`.
@@ -179,4 +180,4 @@ fn encode_reply(message: &Message, received: &ReceivedQuery) -> Vec<u8> {
     truncated.to_vec().unwrap()
 }
 
-const LOOP_PROBE_SUFFIX: &str = ".lictor-loop-probe.example.com.";
+const LOOP_PROBE_LABEL: &str = ".lictor-loop-probe.";

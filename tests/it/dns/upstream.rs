@@ -62,6 +62,96 @@ fn broken_zone_file_keeps_last_good_version() {
     wait_for_answer(&agent, "www.example.test", "192.0.2.3");
 }
 
+/// Starts a server that answers every query with `address`.
+fn start_answering_with(address: [u8; 4]) -> FakeRecursor {
+    FakeRecursor::start(move |received| {
+        let mut reply = empty_reply(&received.query, ResponseCode::NoError);
+        let name = received.query.queries[0].name().clone();
+        reply.add_answer(Record::from_rdata(name, 60, RData::A(A(address.into()))));
+        Some(reply)
+    })
+}
+
+#[test]
+fn zone_that_was_never_valid_gets_servfail() {
+    let recursor = start_answering_with([203, 0, 113, 9]);
+    let dir = tempfile::tempdir().unwrap();
+    write_zone(dir.path(), "www A 192.0.2.999\n");
+    for (file, text) in [
+        ("empty.test.zone", ""),
+        ("office.zone", "$ORIGIN origin.test.\n@ 1h SOA ns (\n"),
+        ("child.parent.test.zone", "$ORIGIN parent.test.\nchild 1h SOA ns\n"),
+        ("dynamic.test.zone", "www A\n"),
+    ] {
+        fs_err::write(dir.path().join(file), text).unwrap();
+    }
+    let config = json!({
+        "recursors": [recursor.address], "zones_dir": dir.path(), "dns_zones": {"dynamic.test": {}},
+    });
+    let agent = TestAgent::dev().args(["-hcl", &config.to_string()]).start();
+    for zone in ["example", "empty", "origin", "child.parent", "dynamic"] {
+        let answer = dig(&agent, &format!("www.{zone}.test"));
+        assert!(answer.starts_with("status SERVFAIL"), "{answer}");
+        assert!(answer.contains("the zone's file is invalid"), "{answer}");
+    }
+    assert!(dig(&agent, "www.parent.test").contains("203.0.113.9"));
+    write_zone(dir.path(), "www A 192.0.2.3\n");
+    fs_err::rename(dir.path().join("empty.test.zone"), dir.path().join("empty.bak")).unwrap();
+    fs_err::copy(dir.path().join("example.test.zone"), dir.path().join("dynamic.test.zone"))
+        .unwrap();
+    agent.signal(Signal::SIGHUP);
+    wait_for_answer(&agent, "www.example.test", "192.0.2.3");
+    wait_for_answer(&agent, "www.dynamic.test", "192.0.2.3");
+    wait_for_answer(&agent, "www.empty.test", "203.0.113.9");
+}
+
+#[test]
+fn dynamic_zone_in_the_catalog_outlives_its_invalid_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let hidden = dir.path().join("hidden");
+    write_zone(dir.path(), "www A 192.0.2.1\n");
+    let config = json!({ "zones_dir": dir.path(), "dns_zones": {"example.test": {}} });
+    let agent = TestAgent::dev().args(["-hcl", &config.to_string()]).start();
+    agent.wait_for_line("Imported a zone file");
+    // Without its file for one reload, the agent has no earlier version to fall back on.
+    fs_err::rename(dir.path().join("example.test.zone"), hidden).unwrap();
+    agent.http_ok("PUT", "/v1/agent/reload", "");
+    write_zone(dir.path(), "www A 192.0.2.999\n");
+    agent.signal(Signal::SIGHUP);
+    agent.wait_for_line("192.0.2.999");
+    assert!(dig(&agent, "www.example.test").contains("192.0.2.1\n"));
+}
+
+#[test]
+fn forwarded_zone_is_reloaded_and_explained() {
+    let recursor = start_answering_with([203, 0, 113, 9]);
+    let office = start_answering_with([10, 0, 9, 1]);
+    let dir = tempfile::tempdir().unwrap();
+    let configure = |zones| {
+        let config =
+            json!({ "recursors": [recursor.address], "dns_config": {"forward_zones": zones} });
+        fs_err::write(dir.path().join("dns.json"), config.to_string()).unwrap();
+    };
+    configure(json!({}));
+    let agent = TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+    let explain =
+        |name: &str| agent.http_ok("GET", &format!("/v1/dns/explain?name={name}&type=A"), "");
+    let explanation = explain("wiki.corp.example");
+    assert!(
+        explanation.contains(&format!("recursor {} returned NOERROR", recursor.address)),
+        "{explanation}"
+    );
+    configure(json!({ "corp.example": [office.address] }));
+    agent.http_ok("PUT", "/v1/agent/reload", "");
+    assert!(dig(&agent, "wiki.corp.example").contains("10.0.9.1"));
+    let explanation = explain("new.corp.example");
+    assert!(
+        explanation.contains(&format!("server {} returned NOERROR", office.address)),
+        "{explanation}"
+    );
+    assert!(explanation.contains("forwarded_zone"), "{explanation}");
+}
+
 #[test]
 fn failing_recursors_do_not_delay_local_names() {
     let silent = FakeRecursor::start(|_| None);

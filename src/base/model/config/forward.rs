@@ -1,14 +1,19 @@
-//! Defines the settings for forwarding DNS queries to recursors.
+//! Defines the settings for forwarding DNS queries to other servers.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The settings `recursors` and `dns_config.recursor_*`.
+/// The settings `recursors`, `dns_config.forward_zones` and `dns_config.recursor_*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardConfig {
-    /// The recursors in configured order, without duplicates. An empty list disables forwarding.
+    /// The recursors in configured order, without duplicates. Without any, names outside `zones`
+    /// are not forwarded.
     pub recursors: Vec<Recursor>,
+    /// The servers of each forwarded zone, by its lowercase apex with a trailing dot. No list is
+    /// empty.
+    pub zones: BTreeMap<String, Vec<Recursor>>,
     pub strategy: RecursorStrategy,
     /// How long to wait for a recursor before trying the next one.
     pub timeout: Duration,
@@ -20,7 +25,8 @@ pub struct ForwardConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Recursor {
     Address(SocketAddr),
-    /// A host name and port. The system resolver provides the addresses, which may change.
+    /// A port, and a host name or an IPv6 address with a scope, such as `fe80::1%eth0`. The system
+    /// resolver provides the addresses, which may change.
     Host(String, u16),
     /// The name servers in `/etc/resolv.conf`.
     System,
@@ -34,6 +40,13 @@ pub enum RecursorStrategy {
     Sequential,
     /// Picks a random recursor, to spread the load.
     Random,
+}
+
+impl ForwardConfig {
+    /// Iterates over the recursors and the servers of all forwarded zones.
+    pub fn servers(&self) -> impl Iterator<Item = &Recursor> {
+        self.recursors.iter().chain(self.zones.values().flatten())
+    }
 }
 
 impl RecursorStrategy {
@@ -59,9 +72,11 @@ impl RecursorStrategy {
 impl fmt::Display for Recursor {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Address(SocketAddr::V6(address)) if address.scope_id() != 0 => address.fmt(out),
             Self::Address(address) if address.port() == DNS_PORT => write!(out, "{}", address.ip()),
             Self::Address(address) => write!(out, "{address}"),
             Self::Host(host, DNS_PORT) => out.write_str(host),
+            Self::Host(host, port) if host.contains(':') => write!(out, "[{host}]:{port}"),
             Self::Host(host, port) => write!(out, "{host}:{port}"),
             Self::System => out.write_str(SYSTEM_RECURSOR),
         }
@@ -73,6 +88,7 @@ impl Default for ForwardConfig {
         let timeout = Duration::from_secs(2);
         Self {
             recursors: Vec::new(),
+            zones: BTreeMap::new(),
             strategy: RecursorStrategy::default(),
             timeout,
             randomizes_case: true,

@@ -43,8 +43,8 @@ pub struct DnsExplanation {
     /// answer does not depend on a name.
     pub names: Vec<NameReport>,
     /// The queries that would have to be sent to a recursor to complete the answer, each as
-    /// `NAME TYPE`. Explaining an answer does not send them, so `answer` and `message` are `None`
-    /// unless this list is empty.
+    /// `NAME TYPE`. A server that explains a client agent's answer does not send them. `answer` and
+    /// `message` are `None` unless this list is empty.
     pub asks: Vec<String>,
     /// The complete answer, before size limits apply.
     pub answer: Option<AnswerReport>,
@@ -114,6 +114,8 @@ pub enum ZoneKind {
     /// A domain that is served from the catalog.
     Domain,
     StaticZone,
+    /// A zone of `dns_config.forward_zones`.
+    ForwardedZone,
     Reverse,
     /// The name is outside all served zones.
     Outside,

@@ -3,7 +3,6 @@
 //! An answer is cached and served as a whole, and only for its own question, so it cannot poison
 //! the entry for another name. The caller supplies the current time.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -23,10 +22,16 @@ use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery};
 /// A size-bounded cache of answers, keyed by query. An entry that was requested at least twice can
 /// only be evicted by another such entry (S3-FIFO), so a flood of one-off queries for random names
 /// cannot evict it.
+///
+/// The caches of all routes share their entries and the size limit.
 pub(in crate::forward) struct ForwardCache {
     /// The entries, in a sharded cache. Each shard has its own lock, held only for a single lookup
     /// or insertion.
     entries: Arc<QuickCache<UpstreamQuery, CacheEntry, EntryWeigher>>,
+    /// The entries of other routes are ignored. A name changes its route if a reload adds or removes
+    /// a forwarded zone, and the previous servers' answer must then not even be served stale.
+    route_id: u64,
+    last_route_id: Arc<AtomicU64>,
     /// The answers of other generations count as expired.
     generation: u64,
     /// The answers of earlier generations may come from a recursor that has been removed.
@@ -45,6 +50,14 @@ pub(in crate::forward) enum CacheLookup {
     Failed(UpstreamError),
     /// An expired answer, to be served only if no recursor provides a fresh one (RFC 8767).
     Stale(Arc<UpstreamAnswer>, FailureRecheck),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::forward) enum AnswerTrust {
+    Normal,
+    /// The denial of a fallback, or a reply of last resort. A denial of this kind is never served
+    /// stale.
+    Doubtful,
 }
 
 /// Whether the recursors may be queried now to refresh an expired answer.
@@ -69,9 +82,9 @@ struct CachedAnswer {
     /// The answer with its TTLs as of `cached_at`.
     answer: Arc<UpstreamAnswer>,
     cached_at: Now,
+    route_id: u64,
     generation: u64,
-    /// The recursor that gave the answer, unless it is the preferred one.
-    fallback: Option<SocketAddr>,
+    trust: AnswerTrust,
     is_negative: bool,
     /// How long after `cached_at` the answer may be served without querying a recursor again.
     lifetime: Duration,
@@ -100,19 +113,33 @@ impl ForwardCache {
             QuickCache::with_options(options, EntryWeigher, hasher, DefaultLifecycle::default());
         Self {
             entries: Arc::new(entries),
+            route_id: 0,
+            last_route_id: Arc::default(),
             generation: 0,
             trusted_since: 0,
             recovered_ms: AtomicU64::new(0),
         }
     }
 
+    /// Returns an empty cache for another route.
+    pub(in crate::forward) fn for_new_route(&self, now: Now) -> Self {
+        let route_id = self.last_route_id.fetch_add(1, Ordering::Relaxed) + 1;
+        Self { route_id, ..self.to_expired(false, now) }
+    }
+
     /// Returns a cache with the same answers, all expired. That includes those that running fetches
     /// still insert through `self`.
     pub(in crate::forward) fn to_expired(&self, keeps_recursors: bool, now: Now) -> Self {
-        let entries = Arc::clone(&self.entries);
         let generation = self.generation + 1;
         let trusted_since = if keeps_recursors { self.trusted_since } else { generation };
-        Self { entries, generation, trusted_since, recovered_ms: AtomicU64::new(now.0) }
+        Self {
+            entries: Arc::clone(&self.entries),
+            route_id: self.route_id,
+            last_route_id: Arc::clone(&self.last_route_id),
+            generation,
+            trusted_since,
+            recovered_ms: AtomicU64::new(now.0),
+        }
     }
 
     pub(in crate::forward) fn lookup(&self, query: &UpstreamQuery, now: Now) -> CacheLookup {
@@ -123,7 +150,7 @@ impl ForwardCache {
             Some(CacheEntry::Failed(failure, at)) if is_recent(at, FAILURE_TTL) => {
                 CacheLookup::Failed(failure)
             }
-            Some(CacheEntry::Answer(mut cached)) => {
+            Some(CacheEntry::Answer(mut cached)) if cached.route_id == self.route_id => {
                 if cached.generation != self.generation {
                     cached.lifetime = cached.lifetime.min(now.since(cached.cached_at));
                 }
@@ -134,22 +161,24 @@ impl ForwardCache {
                 };
                 cached.to_lookup_result(now, recheck)
             }
-            Some(CacheEntry::Failed(..)) | None => CacheLookup::Missing,
+            Some(CacheEntry::Failed(..) | CacheEntry::Answer(_)) | None => CacheLookup::Missing,
         }
     }
 
-    /// Returns whether another recursor than `fallback` has given a positive answer that is still usable.
-    pub(in crate::forward) fn contradicts_denial(
+    /// Returns whether a positive answer is still usable, and is better than `doubtful`: the denial
+    /// of a fallback, or a reply of last resort. A server may deny its own earlier answer.
+    pub(in crate::forward) fn contradicts(
         &self,
         query: &UpstreamQuery,
-        fallback: SocketAddr,
+        doubtful: &UpstreamAnswer,
         now: Now,
     ) -> bool {
-        let Some(CacheEntry::Answer(cached)) = self.entries.peek(query) else { return false };
-        !cached.is_negative
-            && self.trusted_since <= cached.generation
-            && cached.fallback != Some(fallback)
-            && cached.is_fresh_or_servable_stale(now)
+        self.servable_answer(query, now).is_some_and(|cached| {
+            !cached.is_negative
+                && !cached.answer.is_error()
+                && self.trusted_since <= cached.generation
+                && (cached.answer.server != doubtful.server || doubtful.is_error())
+        })
     }
 
     /// Records that a recursor has recovered, so that failed queries can be retried immediately.
@@ -162,7 +191,7 @@ impl ForwardCache {
         &self,
         query: UpstreamQuery,
         answer: &Arc<UpstreamAnswer>,
-        fallback: Option<SocketAddr>,
+        trust: AnswerTrust,
         now: Now,
     ) {
         let lifetime = cache_lifetime(answer, query.qtype);
@@ -175,8 +204,9 @@ impl ForwardCache {
         let cached = CachedAnswer {
             answer: Arc::clone(answer),
             cached_at: now,
+            route_id: self.route_id,
             generation: self.generation,
-            fallback,
+            trust,
             is_negative: is_negative_answer(answer, query.qtype),
             lifetime,
             failed_at: None,
@@ -192,16 +222,21 @@ impl ForwardCache {
         failure: UpstreamError,
         now: Now,
     ) {
-        let entry = match self.entries.peek(&query) {
-            Some(CacheEntry::Answer(cached)) if cached.is_fresh_or_servable_stale(now) => {
-                CacheEntry::Answer(CachedAnswer { failed_at: Some(now), ..cached })
-            }
-            _ => CacheEntry::Failed(failure, now),
+        let entry = match self.servable_answer(&query, now) {
+            Some(cached) => CacheEntry::Answer(CachedAnswer { failed_at: Some(now), ..cached }),
+            None => CacheEntry::Failed(failure, now),
         };
         self.entries.insert(query, entry);
     }
 
+    fn servable_answer(&self, query: &UpstreamQuery, now: Now) -> Option<CachedAnswer> {
+        let CacheEntry::Answer(cached) = self.entries.peek(query)? else { return None };
+        (cached.route_id == self.route_id && cached.is_fresh_or_servable_stale(now))
+            .then_some(cached)
+    }
+
     /// Returns the number of entries and their total size in bytes.
+    #[cfg(test)]
     pub(in crate::forward) fn entry_count_and_bytes(&self) -> (usize, u64) {
         (self.entries.len(), self.entries.weight())
     }
@@ -223,7 +258,7 @@ impl CachedAnswer {
     }
 
     fn is_fresh_or_servable_stale(&self, now: Now) -> bool {
-        let is_doubtful = self.fallback.is_some() && self.is_negative;
+        let is_doubtful = self.trust == AnswerTrust::Doubtful && self.is_negative;
         let stale_max = if is_doubtful { Duration::ZERO } else { FORWARD_STALE_MAX };
         now.since(self.cached_at) < self.lifetime.saturating_add(stale_max)
     }
@@ -266,8 +301,11 @@ fn cache_lifetime(answer: &UpstreamAnswer, qtype: RecordType) -> Duration {
         // A negative answer lives as long as the negative TTL of its SOA record, so without an SOA
         // it is not cached (RFC 2308 §5). If CNAMEs precede it, the lowest of their TTLs also
         // limits its lifetime.
-        let negative = answer.authorities.iter().filter_map(negative_ttl).min().unwrap_or_default();
-        positive.map_or(negative, |positive| positive.min(negative))
+        let negative = answer.authorities.iter().filter_map(negative_ttl).min();
+        match positive {
+            Some(positive) => positive.min(negative.unwrap_or(OPEN_CHAIN_LIFETIME_SECS)),
+            None => negative.unwrap_or_default(),
+        }
     };
     Duration::from_secs(secs.into())
 }
@@ -346,6 +384,10 @@ fn answer_size_bytes(answer: &UpstreamAnswer) -> u64 {
     let records: usize = sections.into_iter().flatten().map(record).sum();
     u64::try_from(size_of::<UpstreamAnswer>() + records).unwrap_or(u64::MAX)
 }
+
+/// How long CNAMEs are cached without the records of their last target, and without an SOA record.
+/// The server usually has no authority over that target, but it may also have found no records.
+const OPEN_CHAIN_LIFETIME_SECS: u32 = 30;
 
 /// TTL of records in a stale answer (RFC 8767 §4).
 const STALE_TTL_SECS: u32 = 30;

@@ -8,7 +8,7 @@ use hickory_proto::rr::rdata::{A, CNAME, SOA};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use lictor_base::model::time::Now;
 
-use super::{CacheLookup, ForwardCache, clamp_ttls};
+use super::{AnswerTrust, CacheLookup, ForwardCache, clamp_ttls};
 use crate::responder::upstream::{UpstreamAnswer, UpstreamError, UpstreamQuery};
 
 fn name(text: &str) -> Name {
@@ -38,7 +38,7 @@ fn upstream_answer(
     answers: Vec<Record>,
     authorities: Vec<Record>,
 ) -> UpstreamAnswer {
-    UpstreamAnswer { rcode, answers, authorities, additionals: Vec::new(), stale_for: None }
+    UpstreamAnswer { answers, authorities, ..UpstreamAnswer::empty(rcode) }
 }
 
 fn format_lookup(found: &CacheLookup) -> String {
@@ -63,7 +63,7 @@ fn format_lookup(found: &CacheLookup) -> String {
 /// Caches `answer` at time 0 and asserts the lookup result at each of `seconds`.
 fn check(answer: UpstreamAnswer, seconds: &[u64], expected: &Expect) {
     let cache = ForwardCache::new(1 << 20);
-    cache.insert(a_query("a."), &Arc::new(clamp_ttls(answer)), None, Now(0));
+    cache.insert(a_query("a."), &Arc::new(clamp_ttls(answer)), AnswerTrust::Normal, Now(0));
     let mut formatted = String::new();
     for second in seconds {
         let found = cache.lookup(&a_query("A."), Now(second * 1_000));
@@ -100,7 +100,7 @@ fn answer_expires_with_its_shortest_ttl() {
 fn recovery_clears_cached_failures() {
     let cache = ForwardCache::new(1 << 20);
     let answer = upstream_answer(ResponseCode::NoError, vec![a_record("a.", 1)], vec![]);
-    cache.insert(a_query("a."), &Arc::new(clamp_ttls(answer)), None, Now(0));
+    cache.insert(a_query("a."), &Arc::new(clamp_ttls(answer)), AnswerTrust::Normal, Now(0));
     for name in ["a.", "b."] {
         cache.insert_failure(a_query(name), UpstreamError::Unreachable, Now(2_000));
     }
@@ -207,13 +207,14 @@ fn negative_answer_uses_soa_ttl() {
         10: stale 0s Due NoError CNAME 30 | SOA 30 | 
     "#]],
     );
-    let dangling = upstream_answer(ResponseCode::NoError, vec![cname("a.", 10)], vec![]);
+    let open_chain = upstream_answer(ResponseCode::NoError, vec![cname("a.", 100)], vec![]);
     check(
-        dangling,
-        &[0],
+        open_chain,
+        &[29, 30],
         &expect![[r#"
-        0: missing
-    "#]],
+            29: fresh NoError CNAME 71 |  | 
+            30: stale 0s Due NoError CNAME 30 |  | 
+        "#]],
     );
 }
 
@@ -231,7 +232,7 @@ fn failure_is_cached_briefly_and_keeps_stale_answer() {
     for seconds in 0..3 {
         log_lookup(seconds, &cache);
     }
-    cache.insert(a_query("a."), &answer(), None, Now(3_000));
+    cache.insert(a_query("a."), &answer(), AnswerTrust::Normal, Now(3_000));
     cache.insert_failure(a_query("a."), UpstreamError::Unreachable, Now(13_000));
     for seconds in [12, 13, 42, 43] {
         log_lookup(seconds, &cache);
@@ -242,9 +243,9 @@ fn failure_is_cached_briefly_and_keeps_stale_answer() {
         log_lookup(seconds, &cache);
     }
     // An uncacheable answer removes the previous entry.
-    cache.insert(a_query("a."), &answer(), None, Now(86_420_000));
+    cache.insert(a_query("a."), &answer(), AnswerTrust::Normal, Now(86_420_000));
     let nothing = upstream_answer(ResponseCode::NoError, vec![a_record("a.", 0)], vec![]);
-    cache.insert(a_query("a."), &Arc::new(nothing), None, Now(86_421_000));
+    cache.insert(a_query("a."), &Arc::new(nothing), AnswerTrust::Normal, Now(86_421_000));
     log_lookup(86_421, &cache);
     expect![[r#"
         0: failed Useless
@@ -265,7 +266,7 @@ fn failure_is_cached_briefly_and_keeps_stale_answer() {
 fn cache_key_ignores_only_case() {
     let cache = ForwardCache::new(1 << 20);
     let answer = Arc::new(upstream_answer(ResponseCode::NoError, vec![a_record("a.", 10)], vec![]));
-    cache.insert(a_query("Www.Example."), &answer, None, Now(0));
+    cache.insert(a_query("Www.Example."), &answer, AnswerTrust::Normal, Now(0));
     let is_found =
         |query: &UpstreamQuery| matches!(cache.lookup(query, Now(0)), CacheLookup::Fresh(_));
     assert!(is_found(&a_query("wWW.eXAMPLE.")));
@@ -288,13 +289,13 @@ fn random_names_do_not_evict_hot_entries() {
         for query in &hot {
             if !matches!(cache.lookup(query, Now(0)), CacheLookup::Fresh(_)) {
                 misses += 1;
-                cache.insert(query.clone(), &answer, None, Now(0));
+                cache.insert(query.clone(), &answer, AnswerTrust::Normal, Now(0));
             }
         }
         for number in 0..500 {
             let random = a_query(&format!("random-{round}-{number}."));
             match number % 2 {
-                0 => cache.insert(random, &answer, None, Now(0)),
+                0 => cache.insert(random, &answer, AnswerTrust::Normal, Now(0)),
                 _ => cache.insert_failure(random, UpstreamError::Useless, Now(0)),
             }
         }
@@ -320,7 +321,7 @@ fn oversized_answer_is_not_cached() {
     cache.insert(
         a_query("a."),
         &Arc::new(upstream_answer(ResponseCode::NoError, records, vec![])),
-        None,
+        AnswerTrust::Normal,
         Now(0),
     );
     assert_eq!(format_lookup(&cache.lookup(&a_query("a."), Now(0))), "missing");

@@ -4,120 +4,94 @@
 //! Marking queries with an EDNS option would be simpler, but resolvers do not forward options, and
 //! middleboxes drop queries with unknown ones.
 //!
-//! Probe names are under `example.com`, which resolvers must treat like any other name (RFC 6761 §6.5).
+//! The probes of a forwarded zone are inside that zone. Those of recursors are under `example.com`,
+//! which resolvers must treat like any other name (RFC 6761 §6.5).
 //! `test`, `invalid` or `local` would hide a loop, because Unbound and others answer those locally.
 //!
 //! After the first probe, a validating resolver caches the proof that the probes' parent domain
 //! does not exist (RFC 8020, RFC 8198), and answers later probes itself. That cannot hide a loop,
 //! because a resolver that forwards to this agent never receives the proof.
 
-use std::net::SocketAddr;
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use hickory_proto::ProtoError;
 use hickory_proto::rr::{Name, RecordType};
-use lictor_base::model::limits::RECURSORS_MAX;
-use lictor_base::model::time::Now;
+use parking_lot::Mutex;
 
 use crate::responder::upstream::UpstreamQuery;
 
-/// The recently sent loop probes.
+/// The loop probes in flight. Each nonce maps to whether its probe has come back to this agent.
 #[derive(Debug, Default)]
-pub(in crate::forward) struct LoopProbes {
-    sent: Vec<SentProbe>,
-}
+pub(in crate::forward) struct LoopProbes(Mutex<BTreeMap<u64, bool>>);
 
-#[derive(Debug)]
-struct SentProbe {
-    /// The random number that makes the probe's name unique.
+/// A probe, which counts as in flight until it is dropped.
+pub(in crate::forward) struct LoopProbe<'a> {
+    probes: &'a LoopProbes,
     nonce: u64,
-    recursor: SocketAddr,
-    sent_at: Now,
-    status: ProbeStatus,
-}
-
-/// Whether a loop probe has come back to this agent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::forward) enum ProbeStatus {
-    Outstanding,
-    Returned,
 }
 
 impl LoopProbes {
-    /// Records a sent probe and removes expired ones.
-    pub(in crate::forward) fn record_sent(&mut self, nonce: u64, recursor: SocketAddr, now: Now) {
-        self.sent.retain(|sent| now.since(sent.sent_at) < PROBE_LIFETIME);
-        if PROBES_MAX <= self.sent.len() {
-            self.sent.remove(0);
+    /// Starts a probe. `nonce` is the random number that makes its name unique.
+    pub(in crate::forward) fn start(&self, nonce: u64) -> LoopProbe<'_> {
+        self.0.lock().insert(nonce, false);
+        LoopProbe { probes: self, nonce }
+    }
+
+    /// Returns whether `name` is that of a probe in flight, and records that it has come back.
+    pub(in crate::forward) fn intercept(&self, name: &Name) -> bool {
+        let Some(nonce) = nonce_from_probe_name(name) else { return false };
+        self.0.lock().get_mut(&nonce).map(|has_returned| *has_returned = true).is_some()
+    }
+}
+
+impl LoopProbe<'_> {
+    /// Builds the query for a server of the forwarded zone at `apex`, or else for a recursor. It has
+    /// the type of most client queries, because some servers treat other types differently.
+    ///
+    /// # Errors
+    /// Returns an error if `apex` is too long.
+    pub(in crate::forward) fn to_query(
+        &self,
+        apex: Option<&Name>,
+    ) -> Result<UpstreamQuery, ProtoError> {
+        let first = format!("{:0NONCE_CHARS$x}", self.nonce);
+        let mut labels = vec![first.as_bytes(), PROBE_LABEL];
+        match apex {
+            Some(apex) => labels.extend(apex),
+            None => labels.extend(RECURSOR_PROBE_DOMAIN),
         }
-        self.sent.push(SentProbe {
-            nonce,
-            recursor,
-            sent_at: now,
-            status: ProbeStatus::Outstanding,
-        });
+        Ok(UpstreamQuery::new(Name::from_labels(labels)?, RecordType::A))
     }
 
-    /// Marks the probe with `nonce` as returned. Returns the recursor that it was sent to, or
-    /// `None` if it is unknown or expired.
-    pub(in crate::forward) fn mark_probe_as_looped_back(
-        &mut self,
-        nonce: u64,
-        now: Now,
-    ) -> Option<SocketAddr> {
-        let mut recent =
-            self.sent.iter_mut().filter(|sent| now.since(sent.sent_at) < PROBE_LIFETIME);
-        let sent = recent.find(|sent| sent.nonce == nonce)?;
-        sent.status = ProbeStatus::Returned;
-        Some(sent.recursor)
-    }
-
-    pub(in crate::forward) fn status(&self, nonce: u64) -> ProbeStatus {
-        let sent = self.sent.iter().find(|sent| sent.nonce == nonce);
-        sent.map_or(ProbeStatus::Outstanding, |sent| sent.status)
+    pub(in crate::forward) fn has_returned(&self) -> bool {
+        self.probes.0.lock().get(&self.nonce) == Some(&true)
     }
 }
 
-/// Builds the query for a loop probe.
-///
-/// # Errors
-/// Does not fail in practice, because the name is always short enough.
-pub(in crate::forward) fn build_probe_query(nonce: u64) -> Result<UpstreamQuery, ProtoError> {
-    let first = format!("{nonce:0NONCE_CHARS$x}");
-    let mut labels = vec![first.as_bytes()];
-    labels.extend(PROBE_SUFFIX);
-    let name = Name::from_labels(labels)?;
-    Ok(UpstreamQuery { name, qtype: RecordType::TXT, dnssec_ok: false, checking_disabled: false })
+impl Drop for LoopProbe<'_> {
+    fn drop(&mut self) {
+        self.probes.0.lock().remove(&self.nonce);
+    }
 }
 
-/// Extracts the nonce if `name` is a probe name. Checks the label count first to reject most names
-/// cheaply.
+/// Extracts the nonce if `name` is a probe name.
 pub(in crate::forward) fn nonce_from_probe_name(name: &Name) -> Option<u64> {
-    if usize::from(name.num_labels()) != 1 + PROBE_SUFFIX.len() {
-        return None;
-    }
     let mut labels = name.iter();
-    let first = labels.next()?;
-    if !labels.zip(PROBE_SUFFIX).all(|(label, expected)| label.eq_ignore_ascii_case(expected)) {
-        return None;
-    }
-    if first.len() != NONCE_CHARS || !first.iter().all(u8::is_ascii_hexdigit) {
+    let first = labels.next().filter(|it| it.len() == NONCE_CHARS)?;
+    if !labels.next()?.eq_ignore_ascii_case(PROBE_LABEL) || !first.iter().all(u8::is_ascii_hexdigit)
+    {
         return None;
     }
     u64::from_str_radix(std::str::from_utf8(first).ok()?, 16).ok()
 }
 
-/// The parent domain of all probe names.
-const PROBE_SUFFIX: [&[u8]; 3] = [b"lictor-loop-probe", b"example", b"com"];
+/// The label that follows the nonce.
+const PROBE_LABEL: &[u8] = b"lictor-loop-probe";
+
+const RECURSOR_PROBE_DOMAIN: [&[u8]; 2] = [b"example", b"com"];
 
 /// Number of hexadecimal digits in a probe's first label.
 const NONCE_CHARS: usize = 16;
-
-/// How long a sent probe is remembered; longer than any resolver keeps a query pending.
-const PROBE_LIFETIME: Duration = Duration::from_secs(60);
-
-/// Maximum number of probes remembered at a time.
-const PROBES_MAX: usize = 8 * RECURSORS_MAX;
 
 #[cfg(test)]
 mod tests;

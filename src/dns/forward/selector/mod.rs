@@ -1,4 +1,4 @@
-//! Chooses the order of recursors, and the query format for each, based on their past behavior.
+//! Chooses the order of recursors, and the query form for each, based on their past behavior.
 //!
 //! The caller supplies the time and the random number generator. A failing recursor is only moved
 //! to the end of the order; a recursor that forwards back to this agent is excluded.
@@ -10,8 +10,8 @@ use lictor_base::model::config::forward::RecursorStrategy;
 use lictor_base::model::time::Now;
 use lictor_base::util::backoff::Backoff;
 
+use crate::forward::form::{FormMemory, QueryForm};
 use crate::forward::health::{RecursorDefect, RecursorHealth};
-use crate::forward::wire::{EdnsMode, QnameCase, QueryFormat, QueryTransport};
 
 /// Tracks the health and capabilities of each recursor.
 #[derive(Clone, Debug)]
@@ -24,9 +24,7 @@ pub(in crate::forward) struct RecursorSelector {
 #[derive(Clone, Debug)]
 struct RecursorState {
     address: SocketAddr,
-    /// The transport, letter case and EDNS setting for the first attempt of each query to this
-    /// recursor.
-    format: QueryFormat,
+    forms: FormMemory,
     /// Whether a query has failed, and neither a liveness probe nor an answer has followed yet.
     is_suspected: bool,
     /// Number of confirmed failures since the last answer.
@@ -50,8 +48,9 @@ pub(in crate::forward) enum ForwardingPath {
     Loop,
 }
 
+#[cfg(test)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecursorStatus {
+pub(in crate::forward) enum RecursorStatus {
     /// The recursor is answering, or has not been queried yet.
     Good,
     /// The recursor failed recently and is queried after the others.
@@ -60,12 +59,12 @@ pub enum RecursorStatus {
     Loops,
 }
 
-/// A recursor to query, and the format to use.
+/// A recursor to query, and what is known about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::forward) struct RecursorCandidate {
     pub(in crate::forward) address: SocketAddr,
-    /// The transport, letter case and EDNS setting for the first attempt.
-    pub(in crate::forward) format: QueryFormat,
+    /// The form to begin with, if the full form does not work.
+    pub(in crate::forward) needed_form: Option<QueryForm>,
     /// Whether another recursor is preferred and may know names that this one does not. With the
     /// sequential strategy, this holds for every recursor after the first one that does not loop.
     /// With the random strategy, it is always false.
@@ -86,7 +85,7 @@ impl RecursorSelector {
     pub(in crate::forward) fn new(addresses: &[SocketAddr], strategy: RecursorStrategy) -> Self {
         let recursor = |address: &SocketAddr| RecursorState {
             address: *address,
-            format: INITIAL_FORMAT,
+            forms: FormMemory::default(),
             is_suspected: false,
             failures: 0,
             lame_until: Now::default(),
@@ -125,7 +124,7 @@ impl RecursorSelector {
             let is_fallback = first.is_some_and(|first| first != recursor.address);
             RecursorCandidate {
                 address: recursor.address,
-                format: recursor.format,
+                needed_form: recursor.forms.needed_form(now),
                 is_fallback,
                 has_missed_probe: recursor.has_missed_probe,
             }
@@ -153,8 +152,8 @@ impl RecursorSelector {
         });
     }
 
-    /// Records that a recursor answered a probe query. `is_understood` means that it gave a normal
-    /// answer and echoed the name's case, so EDNS and case randomization are enabled for it again.
+    /// Records that a recursor answered a probe query. `is_late` means that it did so only after a
+    /// timeout that the queries of clients would suffer too.
     ///
     /// Returns `true` if the recursor has recovered, that is, it had missed the previous probe and
     /// had also failed client queries. If it never missed a probe, its failures are not cleared,
@@ -162,27 +161,24 @@ impl RecursorSelector {
     pub(in crate::forward) fn record_probe_response(
         &mut self,
         address: SocketAddr,
-        is_understood: bool,
+        is_late: bool,
     ) -> bool {
         let mut was_down = false;
         self.update_recursor(address, |recursor| {
-            recursor.has_missed_probe = false;
+            recursor.has_missed_probe = is_late;
             was_down = recursor.answers_probes.replace(true) == Some(false);
-            if is_understood {
-                recursor.format = INITIAL_FORMAT;
-            }
         });
         was_down && self.record_success(address)
     }
 
     /// Returns whether any recursor is failing or looping, in which case probes should run more
     /// often.
-    pub(in crate::forward) fn is_any_recursor_unhealthy(&self) -> bool {
+    pub(in crate::forward) fn is_any_recursor_unhealthy(&self, now: Now) -> bool {
         let is_unhealthy = |recursor: &RecursorState| {
             recursor.path == ForwardingPath::Loop
                 || recursor.answers_probes == Some(false)
                 || 0 < recursor.failures
-                || recursor.health.has_failed_probe()
+                || recursor.health.is_suspect(now)
         };
         self.recursors.iter().any(is_unhealthy)
     }
@@ -213,14 +209,13 @@ impl RecursorSelector {
         });
     }
 
-    /// Records that a recursor does not echo the case of the query name.
-    pub(in crate::forward) fn disable_case_randomization(&mut self, address: SocketAddr) {
-        self.update_recursor(address, |recursor| recursor.format.case = QnameCase::Lowercase);
-    }
-
-    /// Records that a recursor does not support EDNS.
-    pub(in crate::forward) fn disable_edns(&mut self, address: SocketAddr) {
-        self.update_recursor(address, |recursor| recursor.format.edns = EdnsMode::None);
+    /// Returns the result of `change`, or `None` if the address is unknown.
+    pub(in crate::forward) fn update_forms<T>(
+        &mut self,
+        address: SocketAddr,
+        change: impl FnOnce(&mut FormMemory) -> T,
+    ) -> Option<T> {
+        self.update_recursor(address, |recursor| change(&mut recursor.forms))
     }
 
     /// Records whether a recursor sends forwarded queries back to this agent. Returns `true` if
@@ -248,36 +243,42 @@ impl RecursorSelector {
     pub(in crate::forward) fn update_health(
         &mut self,
         address: SocketAddr,
+        now: Now,
         change: impl FnOnce(&mut RecursorHealth),
     ) -> bool {
         let mut has_changed = false;
         self.update_recursor(address, |recursor| {
-            let was_failing = recursor.health.is_failing();
+            let was_failing = recursor.health.defect(now).is_some();
             change(&mut recursor.health);
-            has_changed = recursor.health.is_failing() != was_failing;
+            has_changed = recursor.health.defect(now).is_some() != was_failing;
         });
         has_changed
     }
 
     /// Copies earlier probe results and failures, so that a reload neither interrupts a problem nor
-    /// sends queries to a dead recursor.
+    /// sends queries to a dead recursor. Running probes and trials report only to `previous`.
     pub(in crate::forward) fn inherit_probe_results(&mut self, previous: &Self) {
         for old in &previous.recursors {
             self.update_recursor(old.address, |new| {
-                *new = RecursorState { format: INITIAL_FORMAT, ..old.clone() };
+                *new = RecursorState { is_suspected: false, ..old.clone() };
+                new.forms.cancel_trials();
             });
         }
     }
 
     /// Returns each recursor with the reason why it is unusable, if it is.
-    pub(in crate::forward) fn defects(&self) -> Vec<(SocketAddr, Option<RecursorDefect>)> {
+    pub(in crate::forward) fn defects(
+        &self,
+        now: Now,
+    ) -> Vec<(SocketAddr, Option<RecursorDefect>)> {
         let defect = |recursor: &RecursorState| match recursor.path {
             ForwardingPath::Loop => Some(RecursorDefect::Loops),
-            ForwardingPath::Onward => recursor.health.is_failing().then_some(RecursorDefect::Fails),
+            ForwardingPath::Onward => recursor.health.defect(now),
         };
         self.recursors.iter().map(|recursor| (recursor.address, defect(recursor))).collect()
     }
 
+    #[cfg(test)]
     pub(in crate::forward) fn statuses(&self, now: Now) -> Vec<(SocketAddr, RecursorStatus)> {
         let status = |recursor: &RecursorState| match recursor.path {
             ForwardingPath::Loop => RecursorStatus::Loops,
@@ -289,22 +290,14 @@ impl RecursorSelector {
         self.recursors.iter().map(|recursor| (recursor.address, status(recursor))).collect()
     }
 
-    fn update_recursor(&mut self, address: SocketAddr, change: impl FnOnce(&mut RecursorState)) {
-        if let Some(recursor) =
-            self.recursors.iter_mut().find(|recursor| recursor.address == address)
-        {
-            change(recursor);
-        }
+    fn update_recursor<T>(
+        &mut self,
+        address: SocketAddr,
+        change: impl FnOnce(&mut RecursorState) -> T,
+    ) -> Option<T> {
+        self.recursors.iter_mut().find(|recursor| recursor.address == address).map(change)
     }
 }
-
-/// The query format for a recursor that is not known to lack support for EDNS or case
-/// randomization.
-pub(in crate::forward) const INITIAL_FORMAT: QueryFormat = QueryFormat {
-    transport: QueryTransport::Udp,
-    case: QnameCase::Randomized,
-    edns: EdnsMode::Edns,
-};
 
 /// How long a recursor is moved to the end of the query order after its first failure. The period
 /// is short, because that recursor may be the only one that can resolve some internal names.

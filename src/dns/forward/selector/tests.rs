@@ -5,7 +5,6 @@ use lictor_base::model::config::forward::RecursorStrategy;
 use lictor_base::model::time::Now;
 
 use super::{ForwardingPath, RecursorSelector, RecursorStatus};
-use crate::forward::wire::{EdnsMode, QnameCase};
 
 fn address(number: u16) -> SocketAddr {
     SocketAddr::from(([192, 0, 2, 1], number))
@@ -90,40 +89,21 @@ fn looping_recursor_is_excluded_until_loop_ends() {
 }
 
 #[test]
-fn recursor_capabilities_are_remembered() {
-    let mut selector = three_recursors(RecursorStrategy::Sequential);
-    selector.disable_case_randomization(address(1));
-    selector.disable_edns(address(2));
-    let order = selector.candidates_in_query_order(Now(0), &mut fastrand::Rng::with_seed(0));
-    let formats: Vec<_> =
-        order.iter().map(|candidate| (candidate.format.case, candidate.format.edns)).collect();
-    let expected = [
-        (QnameCase::Lowercase, EdnsMode::Edns),
-        (QnameCase::Randomized, EdnsMode::None),
-        (QnameCase::Randomized, EdnsMode::Edns),
-    ];
-    assert_eq!(formats, expected);
-}
-
-#[test]
 fn probe_detects_recovery() {
     let mut selector = three_recursors(RecursorStrategy::Sequential);
     for _ in 0..10 {
         selector.record_failure(address(1), Now(0));
     }
-    selector.disable_edns(address(1));
-    assert!(selector.is_any_recursor_unhealthy());
+    assert!(selector.is_any_recursor_unhealthy(Now(0)));
     selector.record_missed_probe(address(1));
     assert_eq!(ports_in_order(&selector, 16), [1, 2, 3], "some recursors never answer probes");
     assert!(!selector.record_probe_response(address(1), false), "it still fails real queries");
     assert_eq!(ports_in_order(&selector, 1), [2, 3, 1]);
     selector.record_missed_probe(address(1));
     assert_eq!(ports_in_order(&selector, 1_000), [2, 3, 1], "it is down");
-    assert!(selector.record_probe_response(address(1), true), "it has recovered");
+    assert!(selector.record_probe_response(address(1), false), "it has recovered");
     assert_eq!(ports_in_order(&selector, 1), [1, 2, 3]);
-    assert!(!selector.is_any_recursor_unhealthy());
-    let candidate = selector.candidates_in_query_order(Now(0), &mut fastrand::Rng::with_seed(0))[0];
-    assert_eq!(candidate.format.edns, EdnsMode::Edns);
+    assert!(!selector.is_any_recursor_unhealthy(Now(0)));
 }
 
 #[test]

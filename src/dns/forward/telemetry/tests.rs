@@ -74,15 +74,9 @@ fn capture_metrics(action: impl FnOnce()) -> String {
 #[test]
 fn every_outcome_has_a_metric() {
     let answer = |rcode, stale| {
-        let answers = vec![];
-        let authorities = vec![];
-        let additionals = vec![];
         UpstreamResult::Answered(Arc::new(UpstreamAnswer {
-            rcode,
-            answers,
-            authorities,
-            additionals,
             stale_for: stale,
+            ..UpstreamAnswer::empty(rcode)
         }))
     };
     let yes = ResponseCode::NoError;

@@ -10,8 +10,9 @@ use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
 use lictor_base::model::limits::EDNS_UDP_SIZE;
 
+use crate::forward::form::QueryForm;
 use crate::responder::upstream::{UpstreamAnswer, UpstreamQuery, has_same_labels};
-use crate::zone::decode_message;
+use crate::zone::decode_message_leniently;
 
 /// The random values that protect a query against spoofed replies.
 #[derive(Clone, Copy, Debug)]
@@ -22,12 +23,11 @@ pub(in crate::forward) struct QueryEntropy {
     pub(in crate::forward) case_bits: [u64; 4],
 }
 
-/// The transport and encoding options for a query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(in crate::forward) struct QueryFormat {
-    pub(in crate::forward) transport: QueryTransport,
-    pub(in crate::forward) case: QnameCase,
-    pub(in crate::forward) edns: EdnsMode,
+impl QueryEntropy {
+    /// Uses a cryptographic generator, so that attackers cannot guess the values.
+    pub(in crate::forward) fn random() -> Self {
+        Self { id: rand::random(), case_bits: rand::random() }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,31 +37,15 @@ pub(in crate::forward) enum QueryTransport {
     Tcp,
 }
 
-/// The letter case of the name in an outgoing query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(in crate::forward) enum QnameCase {
-    /// Randomizes the case of each letter (DNS 0x20). The reply must echo it exactly.
-    Randomized,
-    /// Sends the name in lowercase, for recursors that do not preserve case.
-    Lowercase,
-}
-
-/// Whether a query has an OPT record (RFC 6891).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(in crate::forward) enum EdnsMode {
-    Edns,
-    /// Omits the OPT record, for recursors that do not support EDNS (RFC 6891 §6.2.2).
-    None,
-}
-
 /// An encoded query, with the fields needed to validate its reply.
 #[derive(Clone, Debug)]
 pub(in crate::forward) struct EncodedQuery {
     pub(in crate::forward) bytes: Vec<u8>,
     id: u16,
     /// The query name in the case that was sent.
-    name: Name,
+    pub(in crate::forward) name: Name,
     qtype: RecordType,
+    form: QueryForm,
     /// The DO bit, which requests DNSSEC records.
     dnssec_ok: bool,
 }
@@ -83,19 +67,26 @@ pub(in crate::forward) enum ReplyVerdict {
     Wrong(ReplyMismatch),
     /// The reply matches except for the case of the name.
     OtherCase,
-    /// The reply has the TC bit set.
+    /// The reply has the TC bit set, or has been cut off without it.
     Truncated,
-    Answer(UpstreamAnswer, CaseEcho),
-    /// The reply has an rcode other than NOERROR or NXDOMAIN.
-    Error(ResponseCode, EdnsMode),
-    /// The reply matches the query but cannot be decoded.
+    Answer(UpstreamAnswer),
+    /// The reply only names other servers (RFC 2308 §2.2).
+    Referral(UpstreamAnswer),
+    /// The reply is empty, and claims neither authority nor recursion. The C library would ask its
+    /// next server, but some routers set no flags at all.
+    Lame(UpstreamAnswer),
+    /// The reply has an rcode other than NOERROR or NXDOMAIN. Its records are kept if they include
+    /// a CNAME, because the server may have failed on a target that this agent can resolve.
+    Error(ResponseCode, Option<UpstreamAnswer>),
+    /// The reply matches the query, but its answer section cannot be decoded.
     Nonsense,
 }
 
 impl ReplyVerdict {
+    /// Returns the records of a reply with NOERROR or NXDOMAIN.
     fn into_answer(self) -> Option<UpstreamAnswer> {
         match self {
-            Self::Answer(answer, _) => Some(answer),
+            Self::Answer(answer) | Self::Referral(answer) | Self::Lame(answer) => Some(answer),
             Self::Wrong(_)
             | Self::OtherCase
             | Self::Truncated
@@ -118,15 +109,6 @@ pub(in crate::forward) enum ReplyMismatch {
     Question,
 }
 
-/// Whether a reply preserves the case of the query name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::forward) enum CaseEcho {
-    Exact,
-    /// The name in the reply differs in letter case from the name that was sent. Over UDP this may
-    /// indicate spoofing, so such a reply is accepted only over TCP.
-    Folded,
-}
-
 /// Encodes a query for a recursor. Sets RD, copies the client's CD and DO bits, and omits its EDNS
 /// options.
 ///
@@ -135,11 +117,11 @@ pub(in crate::forward) enum CaseEcho {
 /// client.
 pub(in crate::forward) fn encode_query(
     query: &UpstreamQuery,
-    format: QueryFormat,
+    form: QueryForm,
     entropy: QueryEntropy,
 ) -> Result<EncodedQuery, ProtoError> {
     // hickory's encoder would cost several allocations for this fixed layout (RFC 1035 §4.1).
-    let has_edns = format.edns == EdnsMode::Edns;
+    let has_edns = form != QueryForm::Plain;
     let flags = RD_FLAG | if query.checking_disabled { CD_FLAG } else { 0 };
     let mut bytes = Vec::with_capacity(QUERY_BYTES_TYPICAL);
     bytes
@@ -148,10 +130,10 @@ pub(in crate::forward) fn encode_query(
         entropy.case_bits.into_iter().flat_map(|word| (0..64).map(move |at| word >> at & 1 == 1));
     for label in &query.name {
         bytes.push(u8::try_from(label.len()).unwrap_or(u8::MAX));
-        bytes.extend(label.iter().zip(&mut flips).map(|(octet, is_flipped)| match format.case {
-            QnameCase::Randomized if is_flipped && octet.is_ascii_alphabetic() => octet ^ 0x20,
-            QnameCase::Randomized => *octet,
-            QnameCase::Lowercase => octet.to_ascii_lowercase(),
+        bytes.extend(label.iter().zip(&mut flips).map(|(octet, is_flipped)| match form {
+            QueryForm::Full if is_flipped && octet.is_ascii_alphabetic() => octet ^ 0x20,
+            QueryForm::Full => *octet,
+            QueryForm::Lowercase | QueryForm::Plain => octet.to_ascii_lowercase(),
         }));
     }
     bytes.push(0);
@@ -166,7 +148,8 @@ pub(in crate::forward) fn encode_query(
                 .as_flattened(),
         );
     }
-    Ok(EncodedQuery { bytes, id: entropy.id, name, qtype: query.qtype, dnssec_ok: query.dnssec_ok })
+    let UpstreamQuery { qtype, dnssec_ok, .. } = *query;
+    Ok(EncodedQuery { bytes, id: entropy.id, name, qtype, form, dnssec_ok })
 }
 
 /// Classifies a message received from the queried address.
@@ -188,6 +171,9 @@ pub(in crate::forward) fn classify_reply(
         return ReplyVerdict::Wrong(ReplyMismatch::Kind);
     }
     let question = match header.counts.queries {
+        count if count == 0 || decoder.is_empty() => {
+            return classify_reply_without_question(sent_query, &header);
+        }
         1 => Query::read(&mut decoder),
         _ => return ReplyVerdict::Wrong(ReplyMismatch::Question),
     };
@@ -200,29 +186,59 @@ pub(in crate::forward) fn classify_reply(
         return ReplyVerdict::Wrong(ReplyMismatch::Question);
     };
     let question_end = decoder.index();
-    let echo = if question.name().iter().eq(&sent_query.name) {
-        CaseEcho::Exact
-    } else {
-        CaseEcho::Folded
-    };
-    if (transport, echo) == (QueryTransport::Udp, CaseEcho::Folded) {
+    // Another case may indicate spoofing, which an off-path attacker cannot do over TCP.
+    if (transport, sent_query.form) == (QueryTransport::Udp, QueryForm::Full)
+        && question.name().iter().ne(&sent_query.name)
+    {
         return ReplyVerdict::OtherCase;
     }
     if header.metadata.truncation {
         // Ignore the contents of a truncated reply (RFC 2181 §9).
         return ReplyVerdict::Truncated;
     }
-    let Some(message) = decode_message(&lowercase_question(bytes, question_end)) else {
-        return ReplyVerdict::Nonsense;
-    };
-    match message.metadata.response_code {
-        ResponseCode::NoError | ResponseCode::NXDomain => {
-            ReplyVerdict::Answer(sanitize_answer(message, sent_query), echo)
+    match decode_message_leniently(&lowercase_question(bytes, question_end)) {
+        Some(message) => classify_records(message, sent_query),
+        None if transport == QueryTransport::Udp && bytes.len() == PLAIN_UDP_BYTES_MAX => {
+            ReplyVerdict::Truncated
         }
-        code => {
-            let extension = if message.edns.is_some() { EdnsMode::Edns } else { EdnsMode::None };
-            ReplyVerdict::Error(code, extension)
+        None => ReplyVerdict::Nonsense,
+    }
+}
+
+/// Classifies a reply of a server that could not parse the question, or does not bother to repeat
+/// it. Such a reply never supplies records.
+fn classify_reply_without_question(sent_query: &EncodedQuery, header: &Header) -> ReplyVerdict {
+    match header.metadata.response_code {
+        _ if header.metadata.truncation => ReplyVerdict::Truncated,
+        ResponseCode::NoError => ReplyVerdict::Wrong(ReplyMismatch::Question),
+        // In the full form, a denial must prove that the server has seen the letter case.
+        ResponseCode::NXDomain if sent_query.form == QueryForm::Full => ReplyVerdict::OtherCase,
+        ResponseCode::NXDomain => {
+            ReplyVerdict::Answer(UpstreamAnswer::empty(ResponseCode::NXDomain))
         }
+        rcode => ReplyVerdict::Error(rcode, None),
+    }
+}
+
+fn classify_records(message: Message, sent_query: &EncodedQuery) -> ReplyVerdict {
+    let metadata = message.metadata;
+    let answer = sanitize_answer(message, sent_query);
+    let has_type = |records: &[Record], wanted| records.iter().any(|it| it.record_type() == wanted);
+    let may_be_final = metadata.authoritative
+        || !answer.answers.is_empty()
+        || has_type(&answer.authorities, RecordType::SOA);
+    match answer.rcode {
+        ResponseCode::NXDomain => ReplyVerdict::Answer(answer),
+        ResponseCode::NoError if may_be_final => ReplyVerdict::Answer(answer),
+        ResponseCode::NoError if has_type(&answer.authorities, RecordType::NS) => {
+            ReplyVerdict::Referral(answer)
+        }
+        ResponseCode::NoError if metadata.recursion_available => ReplyVerdict::Answer(answer),
+        ResponseCode::NoError => ReplyVerdict::Lame(answer),
+        rcode if has_type(&answer.answers, RecordType::CNAME) => {
+            ReplyVerdict::Error(rcode, Some(answer))
+        }
+        rcode => ReplyVerdict::Error(rcode, None),
     }
 }
 
@@ -238,13 +254,8 @@ impl ServerQuery {
     /// Returns an error if the name does not fit in a message, which cannot happen for a name from
     /// a client.
     pub fn new(query: &UpstreamQuery) -> Result<Self, ProtoError> {
-        let format = QueryFormat {
-            transport: QueryTransport::Tcp,
-            case: QnameCase::Lowercase,
-            edns: EdnsMode::Edns,
-        };
         let entropy = QueryEntropy { id: 0, case_bits: [0; 4] };
-        Ok(Self(encode_query(query, format, entropy)?.without_recursion()))
+        Ok(Self(encode_query(query, QueryForm::Lowercase, entropy)?.without_recursion()))
     }
 
     #[must_use]
@@ -281,12 +292,7 @@ pub fn classify_fuzzed_reply(
     case_bits: [u64; 4],
     reply: &[u8],
 ) -> Result<FuzzedReply, ProtoError> {
-    let format = QueryFormat {
-        transport: QueryTransport::Udp,
-        case: QnameCase::Randomized,
-        edns: EdnsMode::Edns,
-    };
-    let sent_query = encode_query(query, format, QueryEntropy { id, case_bits })?;
+    let sent_query = encode_query(query, QueryForm::Full, QueryEntropy { id, case_bits })?;
     let answer = |transport| classify_reply(&sent_query, transport, reply).into_answer();
     let over_udp = answer(QueryTransport::Udp);
     let over_tcp = answer(QueryTransport::Tcp);
@@ -326,6 +332,7 @@ fn sanitize_answer(message: Message, sent_query: &EncodedQuery) -> UpstreamAnswe
         authorities: data_records(message.authorities),
         additionals: data_records(message.additionals),
         stale_for: None,
+        server: None,
     }
 }
 
@@ -338,34 +345,13 @@ fn is_meta_record(record: &Record) -> bool {
     }
 }
 
-/// Returns the format in which to retry the same recursor, or `None` if no retry can help. A retry
-/// only switches from UDP to TCP or turns EDNS off, so there are at most three attempts.
-pub(in crate::forward) fn query_format_for_retry(
-    format: QueryFormat,
-    verdict: &ReplyVerdict,
-) -> Option<QueryFormat> {
-    match (format.transport, format.edns, verdict) {
-        // Retry over TCP if the UDP reply was truncated, if too many replies did not match the
-        // query, or if the name's letter case differed. The last two may indicate spoofing, which
-        // an off-path attacker cannot do over TCP.
-        (
-            QueryTransport::Udp,
-            _,
-            ReplyVerdict::Truncated | ReplyVerdict::OtherCase | ReplyVerdict::Wrong(_),
-        ) => Some(QueryFormat { transport: QueryTransport::Tcp, ..format }),
-        (
-            _,
-            EdnsMode::Edns,
-            ReplyVerdict::Error(ResponseCode::FormErr | ResponseCode::NotImp, EdnsMode::None),
-        ) => Some(QueryFormat { edns: EdnsMode::None, ..format }),
-        _ => None,
-    }
-}
-
 const RD_FLAG: u16 = 0x0100;
 const CD_FLAG: u16 = 0x0010;
 const DO_FLAG: u16 = 0x8000;
 const QUERY_BYTES_TYPICAL: usize = 96;
+
+/// The size at which some routers cut off a reply (RFC 1035 §4.2.1).
+const PLAIN_UDP_BYTES_MAX: usize = 512;
 
 /// Size of a DNS message header (RFC 1035 §4.1.1).
 const HEADER_BYTES: usize = 12;

@@ -6,11 +6,11 @@ use hickory_proto::rr::{Name, RecordType};
 use hickory_proto::serialize::binary::BinEncodable;
 
 use super::{
-    CaseEcho, EdnsMode, EncodedQuery, QnameCase, QueryEntropy, QueryFormat, QueryTransport,
-    ReplyMismatch, ReplyVerdict, classify_reply, encode_query, query_format_for_retry,
+    EncodedQuery, QueryEntropy, QueryTransport, ReplyMismatch, ReplyVerdict, classify_reply,
+    encode_query,
 };
+use crate::forward::form::QueryForm;
 use crate::forward::scripted::{self, ScriptedAction};
-use crate::forward::selector::INITIAL_FORMAT;
 use crate::responder::text;
 use crate::responder::upstream::UpstreamQuery;
 
@@ -22,12 +22,12 @@ fn a_query(name: &str) -> UpstreamQuery {
     UpstreamQuery { name, qtype: RecordType::A, dnssec_ok: false, checking_disabled: false }
 }
 
-fn encode(query: &UpstreamQuery, format: QueryFormat) -> EncodedQuery {
-    encode_query(query, format, ENTROPY).unwrap()
+fn encode(query: &UpstreamQuery, form: QueryForm) -> EncodedQuery {
+    encode_query(query, form, ENTROPY).unwrap()
 }
 
-fn check_query(query: &UpstreamQuery, format: QueryFormat, expected: &Expect) {
-    let sent_query = encode(query, format);
+fn check_query(query: &UpstreamQuery, form: QueryForm, expected: &Expect) {
+    let sent_query = encode(query, form);
     let id = u16::from_be_bytes([sent_query.bytes[0], sent_query.bytes[1]]);
     expected.assert_eq(&format!("id {id:#x}\n{}", text::format_message(&sent_query.bytes)));
 }
@@ -36,7 +36,7 @@ fn check_query(query: &UpstreamQuery, format: QueryFormat, expected: &Expect) {
 fn query_contains_only_requested_flags() {
     check_query(
         &a_query("www.Example.com."),
-        INITIAL_FORMAT,
+        QueryForm::Full,
         &expect![[r#"
             id 0x1234
             status NOERROR, flags rd, 44 bytes
@@ -46,10 +46,9 @@ fn query_contains_only_requested_flags() {
     );
     let secure =
         UpstreamQuery { dnssec_ok: true, checking_disabled: true, ..a_query("www.Example.com.") };
-    let plain = QueryFormat { case: QnameCase::Lowercase, ..INITIAL_FORMAT };
     check_query(
         &secure,
-        plain,
+        QueryForm::Lowercase,
         &expect![[r#"
         id 0x1234
         status NOERROR, flags rd cd, 44 bytes
@@ -57,10 +56,9 @@ fn query_contains_only_requested_flags() {
         question www.example.com. IN A
     "#]],
     );
-    let bare = QueryFormat { edns: EdnsMode::None, ..plain };
     check_query(
         &secure,
-        bare,
+        QueryForm::Plain,
         &expect![[r#"
         id 0x1234
         status NOERROR, flags rd cd, 33 bytes
@@ -69,7 +67,7 @@ fn query_contains_only_requested_flags() {
     );
     check_query(
         &a_query("."),
-        INITIAL_FORMAT,
+        QueryForm::Full,
         &expect![[r#"
         id 0x1234
         status NOERROR, flags rd, 28 bytes
@@ -84,23 +82,26 @@ fn case_of_longest_name_is_fully_randomized() {
     let label = "a".repeat(63);
     let long = format!("{label}.{label}.{label}.{}.", "a".repeat(61));
     let entropy = QueryEntropy { id: 0, case_bits: [u64::MAX; 4] };
-    let sent_query = encode_query(&a_query(&long), INITIAL_FORMAT, entropy).unwrap();
+    let sent_query = encode_query(&a_query(&long), QueryForm::Full, entropy).unwrap();
     assert_eq!(sent_query.name.to_ascii(), long.to_uppercase());
     let entropy = QueryEntropy { id: 0, case_bits: [0; 4] };
-    let sent_query = encode_query(&a_query(&long), INITIAL_FORMAT, entropy).unwrap();
+    let sent_query = encode_query(&a_query(&long), QueryForm::Full, entropy).unwrap();
     assert_eq!(sent_query.name.to_ascii(), long);
 }
 
 /// Classifies the scripted reply to a query for `www.example.`, and formats the verdict.
 fn format_verdict(action: ScriptedAction, transport: QueryTransport) -> String {
-    let sent_query = encode(&a_query("www.example."), INITIAL_FORMAT);
+    let sent_query = encode(&a_query("www.example."), QueryForm::Full);
     let query = Message::from_vec(&sent_query.bytes).unwrap();
     let bytes = scripted::build_reply(action, &query).unwrap_or_default();
     match classify_reply(&sent_query, transport, &bytes) {
-        ReplyVerdict::Answer(answer, echo) => {
+        ReplyVerdict::Answer(answer) => {
             let name = answer.answers.first().map(|record| record.name.to_ascii());
-            format!("answer {:?} {name:?} {echo:?}", answer.rcode)
+            format!("answer {:?} {name:?}", answer.rcode)
         }
+        ReplyVerdict::Referral(_) => "referral".to_owned(),
+        ReplyVerdict::Lame(_) => "lame".to_owned(),
+        ReplyVerdict::Error(rcode, Some(_)) => format!("{rcode:?} with a CNAME"),
         verdict => format!("{verdict:?}"),
     }
 }
@@ -121,6 +122,13 @@ fn replies_are_classified() {
         ScriptedAction::Garbage,
         ScriptedAction::Short,
         ScriptedAction::Truncated,
+        ScriptedAction::BareHeader(ResponseCode::FormErr),
+        ScriptedAction::BareHeader(ResponseCode::NXDomain),
+        ScriptedAction::BareHeader(ResponseCode::NoError),
+        ScriptedAction::Code(ResponseCode::NoError),
+        ScriptedAction::Referral,
+        ScriptedAction::Lame,
+        ScriptedAction::DeadAlias(ResponseCode::ServFail),
     ];
     let mut formatted = String::new();
     for action in actions {
@@ -130,43 +138,65 @@ fn replies_are_classified() {
         writeln!(formatted, "{action:?}: {udp}{tcp}").unwrap();
     }
     expect![[r#"
-        Answer: answer NoError Some("www.example.") Exact
-        NxDomain: answer NXDomain None Exact
-        Code(ServFail): Error(ServFail, Edns)
+        Answer: answer NoError Some("www.example.")
+        NxDomain: answer NXDomain None
+        Code(ServFail): Error(ServFail, None)
         PlainCode(FormErr): Error(FormErr, None)
-        Code(BADVERS): Error(BADSIG, Edns)
+        Code(BADVERS): Error(BADSIG, None)
         Silence: Wrong(Short)
         WrongId: Wrong(Id)
         WrongQuestion: Wrong(Question)
         Mirror: Wrong(Kind)
-        OtherCase: OtherCase; over TCP answer NoError Some("www.example.") Folded
+        OtherCase: OtherCase; over TCP answer NoError Some("www.example.")
         Garbage: Nonsense
         Short: Wrong(Short)
         Truncated: Truncated
+        BareHeader(FormErr): Error(FormErr, None)
+        BareHeader(NXDomain): OtherCase
+        BareHeader(NoError): Wrong(Question)
+        Code(NoError): answer NoError None
+        Referral: referral
+        Lame: lame
+        DeadAlias(ServFail): ServFail with a CNAME
     "#]]
     .assert_eq(&formatted);
 }
 
 /// Returns a query for `www.example.` and the encoded answer to it.
 fn query_and_reply() -> (EncodedQuery, Vec<u8>) {
-    let sent_query = encode(&a_query("www.example."), INITIAL_FORMAT);
+    let sent_query = encode(&a_query("www.example."), QueryForm::Full);
     let query = Message::from_vec(&sent_query.bytes).unwrap();
     let bytes = scripted::build_reply(ScriptedAction::Answer, &query).unwrap();
     (sent_query, bytes)
 }
 
 #[test]
-fn partial_reply_is_not_an_answer() {
+fn reply_is_an_answer_once_its_answer_section_is_whole() {
     let (sent_query, bytes) = query_and_reply();
-    for length in 0..bytes.len() {
-        let verdict = classify_reply(&sent_query, QueryTransport::Udp, &bytes[..length]);
+    let classify = |bytes: &[u8]| classify_reply(&sent_query, QueryTransport::Udp, bytes);
+    let expected = classify(&bytes);
+    assert!(matches!(&expected, ReplyVerdict::Answer(it) if it.answers.len() == 1));
+    let opt_start = bytes.len() - 11;
+    for length in 0..opt_start {
+        let verdict = classify(&bytes[..length]);
         assert!(
             matches!(verdict, ReplyVerdict::Wrong(_) | ReplyVerdict::Nonsense),
             "{length}: {verdict:?}"
         );
     }
-    let longer = [bytes.as_slice(), &[0]].concat();
-    assert_eq!(classify_reply(&sent_query, QueryTransport::Udp, &longer), ReplyVerdict::Nonsense);
+    for length in opt_start..bytes.len() {
+        assert_eq!(classify(&bytes[..length]), expected, "cut at {length}");
+    }
+    let with = |counts: [u8; 4], tail: &[u8]| [&bytes[..8], &counts, &bytes[12..], tail].concat();
+    for (deviation, reply) in [
+        ("padding", with([0, 0, 0, 1], &[0; 9])),
+        ("an uncounted OPT record", with([0, 0, 0, 0], &[])),
+        ("two OPT records", with([0, 0, 0, 2], &bytes[opt_start..])),
+        ("an OPT record among the authorities", with([0, 1, 0, 0], &[])),
+        ("missing records", with([0, 0, 0, 7], &[])),
+    ] {
+        assert_eq!(classify(&reply), expected, "{deviation}");
+    }
 }
 
 #[test]
@@ -180,8 +210,7 @@ fn mangled_replies_do_not_panic() {
             mangled[index] = rng.u8(..);
         }
         mangled.truncate(rng.usize(0..=mangled.len()));
-        let verdict = classify_reply(&sent_query, QueryTransport::Tcp, &mangled);
-        let _ = query_format_for_retry(INITIAL_FORMAT, &verdict);
+        classify_reply(&sent_query, QueryTransport::Tcp, &mangled);
     }
 }
 
@@ -208,7 +237,7 @@ fn reply_with_different_question_is_rejected() {
 
 #[test]
 fn answer_keeps_order_and_drops_non_data_records() {
-    let sent_query = encode(&a_query("www.example."), INITIAL_FORMAT);
+    let sent_query = encode(&a_query("www.example."), QueryForm::Full);
     // After the header and question: a CNAME to a name below the query name, a CHAOS A record, and
     // an IN A record.
     let mut bytes = sent_query.bytes.clone();
@@ -218,8 +247,7 @@ fn answer_keeps_order_and_drops_non_data_records() {
     bytes.extend([0xc0, 12, 0, 5, 0, 1, 0, 0, 0, 9, 0, 4, 1, b'Z', 0xc0, 12]);
     bytes.extend([0xc0, 12, 0, 1, 0, 3, 0, 0, 0, 9, 0, 4, 1, 1, 1, 1]);
     bytes.extend([0xc0, 41, 0, 1, 0, 1, 0, 0, 0, 9, 0, 4, 2, 2, 2, 2]);
-    let ReplyVerdict::Answer(answer, CaseEcho::Exact) =
-        classify_reply(&sent_query, QueryTransport::Udp, &bytes)
+    let ReplyVerdict::Answer(answer) = classify_reply(&sent_query, QueryTransport::Udp, &bytes)
     else {
         panic!("expected an answer");
     };
@@ -268,7 +296,7 @@ fn rdata_passes_through_with_names_decompressed() {
     for (record_type, sent, expected) in cases {
         let sent_query = encode(
             &UpstreamQuery { qtype: record_type.into(), ..a_query("www.example.") },
-            INITIAL_FORMAT,
+            QueryForm::Full,
         );
         let mut bytes = sent_query.bytes[..12 + 13 + 4].to_vec();
         bytes[2..12].copy_from_slice(&[0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]);
@@ -283,26 +311,12 @@ fn rdata_passes_through_with_names_decompressed() {
 }
 
 #[test]
-fn recursor_is_queried_at_most_three_times() {
-    let verdicts = [
-        ReplyVerdict::Wrong(ReplyMismatch::Id),
-        ReplyVerdict::OtherCase,
-        ReplyVerdict::Truncated,
-        ReplyVerdict::Error(ResponseCode::FormErr, EdnsMode::None),
-        ReplyVerdict::Error(ResponseCode::NotImp, EdnsMode::None),
-        ReplyVerdict::Error(ResponseCode::FormErr, EdnsMode::Edns),
-        ReplyVerdict::Error(ResponseCode::ServFail, EdnsMode::None),
-        ReplyVerdict::Nonsense,
-    ];
-    for first in &verdicts {
-        let Some(second) = query_format_for_retry(INITIAL_FORMAT, first) else { continue };
-        for verdict in &verdicts {
-            let Some(third) = query_format_for_retry(second, verdict) else { continue };
-            for verdict in &verdicts {
-                assert_eq!(query_format_for_retry(third, verdict), None, "{first:?} {verdict:?}");
-            }
-        }
+fn case_is_compared_only_if_it_was_randomized() {
+    for form in [QueryForm::Lowercase, QueryForm::Plain] {
+        let sent_query = encode(&a_query("www.example."), form);
+        let mut query = Message::from_vec(&sent_query.bytes).unwrap();
+        query.queries[0].set_name(Name::from_ascii("WWW.EXAMPLE.").unwrap());
+        let bytes = scripted::build_reply(ScriptedAction::Answer, &query).unwrap();
+        assert!(classify_reply(&sent_query, QueryTransport::Udp, &bytes).into_answer().is_some());
     }
-    let error = &verdicts[6];
-    assert_eq!(query_format_for_retry(INITIAL_FORMAT, error), None, "the next recursor is queried");
 }

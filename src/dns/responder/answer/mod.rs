@@ -2,6 +2,7 @@
 
 pub(super) mod dns_sd;
 pub(super) mod effective_address;
+pub(super) mod forwarded;
 pub(super) mod glue;
 pub(super) mod hosts;
 pub(super) mod identity;
@@ -64,6 +65,8 @@ pub(super) struct Answer {
     pub(super) requires_all_sections: bool,
     /// The target of a CNAME that has not been followed yet.
     pub(super) cname_target: Option<Name>,
+    /// Whether this agent has looked up the target of a CNAME, so that the answer has several sources.
+    pub(super) has_followed_cname: bool,
     /// The instances with host names whose addresses belong among `answers`.
     pub(super) hosts: Vec<HostInstance>,
     /// Whether the answer depends on the client's address.
@@ -103,6 +106,7 @@ impl Answer {
             additionals: Vec::new(),
             requires_all_sections: false,
             cname_target: None,
+            has_followed_cname: false,
             hosts: Vec::new(),
             is_client_specific: false,
             pending: Vec::new(),
@@ -268,6 +272,7 @@ impl AnswerContext<'_> {
             MatchedZone::Domain(domain) => domain,
             MatchedZone::Static(_)
             | MatchedZone::Unloaded(_)
+            | MatchedZone::Forwarded(_)
             | MatchedZone::Reverse4
             | MatchedZone::Reverse6
             | MatchedZone::Outside => self.context.config.main_domain(),
@@ -392,7 +397,7 @@ impl AnswerContext<'_> {
             let name = name.to_name().to_lowercase();
             let owner = OwnerName::Named(WireName::from(&name));
             let mut record = AnswerRecord::new(self.soa_owner(), ttl, RData::NS(NS(name)));
-            if let Some(ip) = node.address.ip() {
+            if let Some(ip) = node.address.dns_ip() {
                 record.address_glue = Some(Glue { set_index: glue.len(), is_for_target: true });
                 glue.push(AdditionalSet {
                     owner,
@@ -416,7 +421,7 @@ impl AnswerContext<'_> {
         rng: &mut fastrand::Rng,
     ) -> Vec<AnswerRecord> {
         self.address_records(
-            choose_name_servers(servers, rng).into_iter().filter_map(|node| node.address.ip()),
+            choose_name_servers(servers, rng).into_iter().filter_map(|node| node.address.dns_ip()),
         )
     }
 

@@ -1,4 +1,4 @@
-//! Builds answers from zone lookups and from the responses of recursors and servers.
+//! Builds answers from zone lookups and from the responses of other servers.
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -10,8 +10,6 @@ use crate::responder::reason::ExtendedErrorKind;
 use crate::responder::record::{AdditionalSet, AnswerRecord, OwnerName, ResourceRecord};
 use crate::responder::target::MatchedZone;
 use crate::responder::upstream::{UpstreamAnswer, UpstreamResult, has_same_labels};
-use crate::responder::wire::name::WireName;
-use crate::responder::wire::qname::QName;
 use crate::zone::{self, DnssecProof, ProofRecord, Referral, StaticZone, ZoneAnswer, ZoneOutcome};
 
 impl AnswerContext<'_> {
@@ -95,19 +93,10 @@ impl AnswerContext<'_> {
         OwnerName::Named(name.into())
     }
 
-    pub(in crate::responder) fn answer_from_recursor_response(
-        &self,
-        result: &UpstreamResult,
-    ) -> Answer {
-        let upstream = match result {
-            UpstreamResult::Answered(upstream) => upstream,
-            UpstreamResult::Failed(failure) => {
-                let ede = Some(ExtendedErrorKind::UpstreamFailed(*failure));
-                return Answer { ede, ..Answer::empty(ResponseCode::ServFail) };
-            }
-        };
-        let UpstreamAnswer { rcode, answers, authorities, additionals, stale_for: stale } =
-            &**upstream;
+    /// Copies the rcode and all records of another server's response.
+    pub(super) fn copy_upstream_answer(&self, upstream: &UpstreamAnswer) -> Answer {
+        let UpstreamAnswer { rcode, answers, authorities, additionals, stale_for: stale, .. } =
+            upstream;
         let sets =
             additionals.iter().map(|record| AdditionalSet::from(self.resource_record(record)));
         Answer {
@@ -133,11 +122,8 @@ impl AnswerContext<'_> {
             };
         };
         let cname_target = self.unresolved_cname_target(upstream);
-        let answer = Answer {
-            is_authoritative: true,
-            cname_target,
-            ..self.answer_from_recursor_response(result)
-        };
+        let answer =
+            Answer { is_authoritative: true, cname_target, ..self.copy_upstream_answer(upstream) };
         if matches!(self.target.zone, MatchedZone::Unloaded(_)) {
             return self.dynamic_zone_answer(answer);
         }
@@ -172,12 +158,7 @@ impl AnswerContext<'_> {
     }
 
     fn is_in_catalog_domain(&self, name: &Name) -> bool {
-        QName::parse(WireName::from(name).bytes()).is_some_and(|name| {
-            matches!(
-                MatchedZone::longest_match(&name, name.label_count(), self.context),
-                MatchedZone::Domain(_)
-            )
-        })
+        matches!(MatchedZone::for_name(name, self.context), MatchedZone::Domain(_))
     }
 
     /// Returns the target of the last CNAME in a lictor server's response, if this agent must still
@@ -195,7 +176,7 @@ impl AnswerContext<'_> {
         (is_unresolved && self.question.should_follow_cnames()).then(|| target.0.clone())
     }
 
-    fn answer_record(&self, record: &Record) -> AnswerRecord {
+    pub(super) fn answer_record(&self, record: &Record) -> AnswerRecord {
         AnswerRecord { record: self.resource_record(record), address_glue: None, txt_glue: None }
     }
 

@@ -1,5 +1,6 @@
 //! Describes targets, lookup outcomes and cache dependencies in human-readable text.
 
+use lictor_base::model::config::forward::Recursor;
 use lictor_base::model::limits::DNS_SAMPLE_AGE_MAX;
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::report::explanation::{InstanceVerdict, ZoneKind, ZoneReport};
@@ -13,13 +14,16 @@ use crate::responder::reason::{ExtendedErrorKind, NxDomainReason};
 use crate::responder::resolve::LookupOutcome;
 use crate::responder::target::{MatchedZone, NameKind, ServiceLookup, Target};
 use crate::responder::text;
-use crate::responder::upstream::{PendingLookup, UpstreamResult};
+use crate::responder::upstream::{PendingLookup, UpstreamAnswer, UpstreamResult};
 use crate::zone::{self, ZoneAnswer, ZoneOutcome};
 
 pub(super) fn zone_report(zone: MatchedZone<'_>) -> ZoneReport {
     let (kind, apex) = match zone {
         MatchedZone::Static(zone) => (ZoneKind::StaticZone, zone::format_name(zone.apex())),
         MatchedZone::Unloaded(apex) => (ZoneKind::StaticZone, zone::format_name(&apex.to_name())),
+        MatchedZone::Forwarded(apex) => {
+            (ZoneKind::ForwardedZone, zone::format_name(&apex.to_name()))
+        }
         MatchedZone::Domain(domain) => (ZoneKind::Domain, format!("{domain}.")),
         MatchedZone::Reverse4 => (ZoneKind::Reverse, "in-addr.arpa.".to_owned()),
         MatchedZone::Reverse6 => (ZoneKind::Reverse, "ip6.arpa.".to_owned()),
@@ -58,7 +62,8 @@ pub(super) fn describe_query_name_meaning(target: &Target<'_>) -> String {
             MatchedZone::Unloaded(_) => {
                 "a name in a zone that this agent has not loaded".to_owned()
             }
-            MatchedZone::Domain(_)
+            MatchedZone::Forwarded(_)
+            | MatchedZone::Domain(_)
             | MatchedZone::Reverse4
             | MatchedZone::Reverse6
             | MatchedZone::Outside => "an external name".to_owned(),
@@ -69,6 +74,7 @@ pub(super) fn describe_query_name_meaning(target: &Target<'_>) -> String {
 /// Describes the result of a lookup, omitting details that `viewer` may not read.
 pub(super) fn describe_outcome(
     outcome: &LookupOutcome<'_>,
+    zone: MatchedZone<'_>,
     drafts: &[InstanceReportDraft],
     viewer: &Authorizer,
 ) -> String {
@@ -94,11 +100,24 @@ pub(super) fn describe_outcome(
         LookupOutcome::ServiceAt(name) => format!("service `{}`", name.as_str()),
         LookupOutcome::DnsSdNames(_) => "names for DNS-SD".to_owned(),
         LookupOutcome::InZone(_, found) => describe_zone_answer(found),
-        LookupOutcome::FromRecursor(result) => describe_upstream_result(result, "a recursor"),
+        LookupOutcome::FromRecursor(UpstreamResult::Answered(answer)) => {
+            let kind =
+                if matches!(zone, MatchedZone::Forwarded(_)) { "server" } else { "recursor" };
+            let source = match answer.server {
+                Some(address) => format!("{kind} {}", Recursor::Address(address)),
+                None => format!("a {kind}"),
+            };
+            describe_upstream_answer(answer, &source)
+        }
+        LookupOutcome::FromRecursor(UpstreamResult::Failed(failure)) => {
+            ExtendedErrorKind::forwarding_failed(*failure, zone).to_string()
+        }
         LookupOutcome::FromServer(UpstreamResult::Failed(_)) => {
             ExtendedErrorKind::NoServer.to_string()
         }
-        LookupOutcome::FromServer(result) => describe_upstream_result(result, "a server"),
+        LookupOutcome::FromServer(UpstreamResult::Answered(answer)) => {
+            describe_upstream_answer(answer, "a server")
+        }
         LookupOutcome::Pending(PendingLookup::Recursor(_)) => "needs a recursor".to_owned(),
         LookupOutcome::Pending(PendingLookup::Excerpt(_) | PendingLookup::Server(_)) => {
             "needs a server".to_owned()
@@ -155,17 +174,11 @@ fn describe_zone_answer(found: &ZoneAnswer<'_>) -> String {
     }
 }
 
-fn describe_upstream_result(result: &UpstreamResult, source: &str) -> String {
-    match result {
-        UpstreamResult::Answered(answer) => {
-            let stale = answer.stale_for.map(|age| format!(", stale for {} s", age.as_secs()));
-            let rcode = text::rcode_mnemonic(answer.rcode.into());
-            let answers = answer.answers.len();
-            let answers = pluralize(answers, "answer");
-            format!("{source} returned {rcode}, {answers}{}", stale.unwrap_or_default())
-        }
-        UpstreamResult::Failed(failure) => failure.to_string(),
-    }
+fn describe_upstream_answer(answer: &UpstreamAnswer, source: &str) -> String {
+    let stale = answer.stale_for.map(|age| format!(", stale for {} s", age.as_secs()));
+    let rcode = text::rcode_mnemonic(answer.rcode.into());
+    let answers = pluralize(answer.answers.len(), "answer");
+    format!("{source} returned {rcode}, {answers}{}", stale.unwrap_or_default())
 }
 
 /// Describes how long an answer stays cached.

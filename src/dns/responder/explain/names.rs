@@ -28,7 +28,13 @@ impl LookupObserver for NameTrace {
         let target = answer_context.target;
         let view = answer_context.context.view;
         let revision = match (&target.zone, &target.kind) {
-            (MatchedZone::Static(_) | MatchedZone::Unloaded(_) | MatchedZone::Outside, _)
+            (
+                MatchedZone::Static(_)
+                | MatchedZone::Unloaded(_)
+                | MatchedZone::Forwarded(_)
+                | MatchedZone::Outside,
+                _,
+            )
             | (_, NameKind::InDatacenter { .. }) => None,
             (MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6, _)
                 if !view.is_ready() =>
@@ -73,7 +79,7 @@ impl LookupObserver for NameTrace {
             | NameKind::Absent(_)
             | NameKind::Elsewhere => Vec::new(),
         };
-        let mut outcome = describe::describe_outcome(outcome, &drafts, &self.viewer);
+        let mut outcome = describe::describe_outcome(outcome, target.zone, &drafts, &self.viewer);
         let service = match &target.kind {
             NameKind::Service(ServiceLookup { name, .. })
             | NameKind::Instance { service: name, .. }

@@ -71,6 +71,7 @@ fn describe_target(name: &NameReport) -> String {
     let location = match name.zone.kind {
         ZoneKind::Domain => format!("in the domain {apex}"),
         ZoneKind::StaticZone => format!("in the zone {apex}"),
+        ZoneKind::ForwardedZone => format!("in the forwarded zone {apex}"),
         ZoneKind::Reverse => format!("in {apex}"),
         ZoneKind::Outside => "outside the served domains and zones".to_owned(),
     };

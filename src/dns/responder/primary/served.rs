@@ -85,6 +85,13 @@ impl ServedZones {
         };
         let mut updated = Vec::new();
         for (apex, ..) in diff_maps(&before.stored, stored) {
+            // Such a zone is served only while the catalog has it, so the set of zones may change.
+            if config.invalid_zones.contains(apex)
+                && self.copies.contains_key(apex) != is_stored(apex, view)
+            {
+                self.rebuild(view, config);
+                return ServedZonesChange::Rebuilt;
+            }
             if config.primary.zones.contains(apex)
                 && let Some(zone) = self.sync_dynamic_zone(apex, view, config)
             {
@@ -120,7 +127,7 @@ impl ServedZones {
     }
 
     /// Applies any catalog changes to a dynamic zone and returns the version to serve, or `None` if
-    /// the catalog is not loaded yet.
+    /// its records are unknown.
     fn sync_dynamic_zone(
         &mut self,
         apex: &str,
@@ -130,6 +137,10 @@ impl ServedZones {
         // Do not serve the zone until the catalog is loaded. Serving it empty, or from its original
         // zone file, would return NXDOMAIN for names that dynamic updates have added.
         if !view.is_ready() {
+            return None;
+        }
+        if config.invalid_zones.contains(apex) && !is_stored(apex, view) {
+            self.copies.remove(apex);
             return None;
         }
         let current = match (view.dynamic_zone(apex), self.files.get(apex)) {
@@ -154,6 +165,11 @@ impl ServedZones {
         }
         Some(Arc::clone(&served.zone))
     }
+}
+
+/// Returns whether the catalog has a dynamic zone's records, so that its file no longer matters.
+fn is_stored(apex: &str, view: &View) -> bool {
+    view.dynamic_zone(apex).is_some_and(|zone| !zone.is_reset)
 }
 
 fn is_dynamic_zone(apex: &str, config: &ResponderConfig) -> bool {

@@ -46,6 +46,11 @@ impl<'k> ZoneSource<'k> {
         match Some(zone).filter(|zone| zone.label_count() == apex.label_count()) {
             _ if context.config.is_duplicate_cluster() => Err(no_catalog()),
             Some(MatchedZone::Static(zone)) => Ok(Self::Stored(zone)),
+            Some(MatchedZone::Unloaded(_))
+                if context.config.invalid_zones.contains(&folded_name(&apex.to_name())) =>
+            {
+                Err(PrimaryError::new(ResponseCode::ServFail, "the zone's file is invalid"))
+            }
             Some(MatchedZone::Unloaded(_)) => Err(no_catalog()),
             _ if context.catalog_error().is_some() => Err(no_catalog()),
             Some(MatchedZone::Domain(domain)) => Ok(Self::Live(LiveZone { domain, context })),

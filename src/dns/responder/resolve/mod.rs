@@ -168,19 +168,13 @@ fn resolve_by_zone_kind<'k>(
             }
             reverse_zone::fall_back_to_catalog_ptr(zone, found, question, client, context)
         }
-        MatchedZone::Unloaded(apex)
-            if context.config.signed_zones.contains(&folded_name(&apex.to_name())) =>
-        {
-            LookupOutcome::NotReady(ExtendedErrorKind::NotSigned)
+        MatchedZone::Unloaded(apex) => resolve_in_unloaded_zone(apex, question, client, context),
+        MatchedZone::Outside | MatchedZone::Forwarded(_) if target.kind == NameKind::Resolver => {
+            LookupOutcome::NoData
         }
-        MatchedZone::Unloaded(_) if context.config.server_zones.is_empty() => {
-            LookupOutcome::NotReady(ExtendedErrorKind::NotReady)
+        MatchedZone::Outside | MatchedZone::Forwarded(_) => {
+            resolve_via_recursors(question, client, context)
         }
-        MatchedZone::Unloaded(_) => {
-            remote::resolve_dynamic_zone_via_server(question, client, context)
-        }
-        MatchedZone::Outside if target.kind == NameKind::Resolver => LookupOutcome::NoData,
-        MatchedZone::Outside => resolve_via_recursors(question, client, context),
         // Names in another datacenter do not depend on the state of the local catalog.
         MatchedZone::Domain(_)
             if context.is_token_resolved && remote::is_in_remote_datacenter(target, context) =>
@@ -199,7 +193,8 @@ fn resolve_by_zone_kind<'k>(
             None if context.view.has_entire_catalog() => {
                 let outcome = resolve_in_catalog(question, target, client, context);
                 // Most addresses are not in the catalog, so fall back to recursors.
-                let can_recurse = context.config.is_recursive && client.recursion_desired;
+                let can_recurse =
+                    client.recursion_desired && context.config.can_forward(&question.name);
                 if can_recurse
                     && !outcome.is_found_in_catalog()
                     && !is_local_reverse_apex_query(question, target, context)
@@ -211,6 +206,26 @@ fn resolve_by_zone_kind<'k>(
             None => remote::resolve_reverse_via_server(question, client, context),
         },
     }
+}
+
+fn resolve_in_unloaded_zone<'k>(
+    apex: &WireName,
+    question: &QuestionSection<'_>,
+    client: DnsClient,
+    context: &QueryContext<'k>,
+) -> LookupOutcome<'k> {
+    let config = context.config;
+    let apex = folded_name(&apex.to_name());
+    if config.server_zones.contains(&apex) {
+        return remote::resolve_dynamic_zone_via_server(question, client, context);
+    }
+    LookupOutcome::NotReady(if config.invalid_zones.contains(&apex) {
+        ExtendedErrorKind::InvalidZone
+    } else if config.signed_zones.contains(&apex) {
+        ExtendedErrorKind::NotSigned
+    } else {
+        ExtendedErrorKind::NotReady
+    })
 }
 
 /// Returns whether this is an SOA or DS query for a /24 or /64 reverse zone that contains catalog
@@ -253,6 +268,7 @@ fn resolve_in_zone<'k>(
             // the chain there with `OutOfZone`, so nothing needs to be removed.
             MatchedZone::Outside => true,
             MatchedZone::Unloaded(_)
+            | MatchedZone::Forwarded(_)
             | MatchedZone::Domain(_)
             | MatchedZone::Reverse4
             | MatchedZone::Reverse6 => false,
@@ -315,12 +331,13 @@ pub(super) fn resolve_in_catalog<'k>(
     }
 }
 
+/// Resolves a name through the servers of its forwarded zone, or else through the recursors.
 pub(super) fn resolve_via_recursors<'k>(
     question: &QuestionSection<'_>,
     client: DnsClient,
     context: &QueryContext<'k>,
 ) -> LookupOutcome<'k> {
-    if !context.config.is_recursive {
+    if !context.config.can_forward(&question.name) {
         return LookupOutcome::Refused(ExtendedErrorKind::NotAuthoritative);
     }
     // RFC 6895 §3.1: apart from ANY, the types in this range are meta types and do not query

@@ -15,9 +15,10 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use hickory_proto::rr::RecordType;
+use hickory_proto::rr::{Name, RecordType};
 use ipnet::IpNet;
 use lictor_base::model::config::dns::DnsConfig;
+use lictor_base::model::name::Datacenter;
 use lictor_state::catalog::selection::InstanceCriteria;
 
 use crate::responder::QueryContext;
@@ -89,7 +90,7 @@ pub(super) enum NameKind<'a> {
     Absent(InvalidNameReason),
     /// `resolver.arpa`, which clients query to discover encrypted resolvers.
     Resolver,
-    /// A name in a static or dynamic zone, or outside all served zones.
+    /// A name in a static, dynamic or forwarded zone, or outside all served zones.
     Elsewhere,
 }
 
@@ -143,7 +144,9 @@ pub(super) fn classify_name<'a>(
     let zone = MatchedZone::for_question(question, context);
     // RFC 9462 §6.1: never forward `resolver.arpa`. The recursor would advertise its own encrypted
     // endpoint, and clients that switched to it could no longer resolve catalog names.
-    if matches!(zone, MatchedZone::Outside) && name.ends_with(b"\x08resolver\x04arpa\0") {
+    if matches!(zone, MatchedZone::Outside | MatchedZone::Forwarded(_))
+        && name.ends_with(b"\x08resolver\x04arpa\0")
+    {
         return Target { zone, kind: NameKind::Resolver, soa_labels: 2 };
     }
     let inside = name.label_count().saturating_sub(zone.label_count());
@@ -157,9 +160,13 @@ pub(super) fn classify_name<'a>(
     let soa_labels =
         zone.label_count() + soa_owner_depth_below_apex(question, labels.as_deref(), zone, context);
     let kind = match (labels, zone) {
-        (_, MatchedZone::Outside | MatchedZone::Static(_) | MatchedZone::Unloaded(_)) => {
-            NameKind::Elsewhere
-        }
+        (
+            _,
+            MatchedZone::Outside
+            | MatchedZone::Static(_)
+            | MatchedZone::Unloaded(_)
+            | MatchedZone::Forwarded(_),
+        ) => NameKind::Elsewhere,
         // Catalog names are UTF-8, so a name with any other label cannot exist.
         (None, MatchedZone::Domain(_) | MatchedZone::Reverse4 | MatchedZone::Reverse6) => {
             NameKind::Absent(InvalidNameReason::Form)
@@ -250,6 +257,17 @@ fn join_labels<'a>(labels: &[Cow<'a, str>]) -> Cow<'a, str> {
 pub(super) fn is_srv_name(name: &QName<'_>) -> bool {
     let mut pairs = name.labels().zip(name.labels().skip(1));
     pairs.any(|(service, protocol)| service.starts_with(b"_") && protocol.starts_with(b"_"))
+}
+
+/// Returns whether `name` is below `domain`, in a part where the catalog of `datacenter` has names.
+#[must_use]
+pub fn is_catalog_subdomain(name: &Name, domain: &Name, datacenter: &Datacenter) -> bool {
+    let label = name.iter().rev().nth(domain.iter().len()).filter(|_| domain.zone_of(name));
+    label.and_then(|it| std::str::from_utf8(it).ok()).map(str::to_lowercase).is_some_and(|word| {
+        is_lookup_keyword(&word)
+            || word.starts_with('_')
+            || ["dc", "ns", "port", datacenter.folded()].contains(&&*word)
+    })
 }
 
 pub(super) fn is_lookup_keyword(word: &str) -> bool {

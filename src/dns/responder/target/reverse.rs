@@ -28,6 +28,7 @@ pub(super) fn count_reverse_zone_labels(labels: &[Cow<'_, str>], zone: MatchedZo
     let (labels_max, is_part): (usize, fn(&str) -> bool) = match zone {
         MatchedZone::Static(_)
         | MatchedZone::Unloaded(_)
+        | MatchedZone::Forwarded(_)
         | MatchedZone::Domain(_)
         | MatchedZone::Outside => return 0,
         MatchedZone::Reverse4 => (REVERSE4_ZONE_LABELS, |label| parse_octet(label).is_some()),

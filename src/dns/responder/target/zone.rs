@@ -1,10 +1,10 @@
-//! Finds the zone that a name belongs to: a static or dynamic zone, a catalog domain, or a reverse
-//! tree.
+//! Finds the zone that a name belongs to: a static, dynamic or forwarded zone, a catalog domain, or
+//! a reverse tree.
 
-use hickory_proto::rr::RecordType;
+use hickory_proto::rr::{Name, RecordType};
 
 use crate::responder::QueryContext;
-use crate::responder::config::CatalogDomain;
+use crate::responder::config::{CatalogDomain, ConfiguredZone};
 use crate::responder::wire::name::WireName;
 use crate::responder::wire::qname::QName;
 use crate::responder::wire::question::QuestionSection;
@@ -17,8 +17,11 @@ pub(in crate::responder) enum MatchedZone<'c> {
     Static(&'c StaticZone),
     /// A dynamic zone (`dns_zones`) whose records this agent does not have, identified by its apex.
     /// This is always the case on a client agent, and on a server until its catalog is loaded.
-    /// A zone of `dns_signing` is also unloaded until it has been signed.
+    /// A zone of `dns_signing` is also unloaded until it has been signed, and so is a zone whose file
+    /// has never been valid.
     Unloaded(&'c WireName),
+    /// A zone of `dns_config.forward_zones`, identified by its apex.
+    Forwarded(&'c WireName),
     Domain(&'c CatalogDomain),
     /// The `in-addr.arpa` tree.
     Reverse4,
@@ -38,7 +41,7 @@ impl<'c> MatchedZone<'c> {
             _ => Self::Outside,
         };
         match above {
-            Self::Static(_) | Self::Unloaded(_) | Self::Domain(_) => above,
+            Self::Static(_) | Self::Unloaded(_) | Self::Forwarded(_) | Self::Domain(_) => above,
             // Either this is not a DS query, or no zone or catalog domain is the parent, so match
             // the full name. The built-in `in-addr.arpa` and `ip6.arpa` trees do not count as a
             // parent, since they only catch names outside all other zones.
@@ -66,19 +69,38 @@ impl<'c> MatchedZone<'c> {
             zones.find_enclosing_zone_up_to_depth(&name.to_name(), labels).map(Self::Static)
         };
         let loaded = Some(&**context.zones).filter(|zones| !zones.is_empty()).and_then(within);
-        let unloaded = context.config.find_dynamic_zone(name, labels).map(Self::Unloaded);
+        let configured = context.config.find_zone(name, labels).and_then(|zone| match zone {
+            ConfiguredZone::Served(apex) => Some(Self::Unloaded(apex)),
+            // Another agent asks only for the catalog's addresses, and has its own forwarded zones.
+            ConfiguredZone::Forwarded(_)
+                if tree.is_some() && context.upstream.is_client_access_already_checked() =>
+            {
+                None
+            }
+            ConfiguredZone::Forwarded(apex) => Some(Self::Forwarded(apex)),
+        });
+        // A forwarded zone also replaces a whole reverse tree.
+        let is_forwarded =
+            |zone: Self| matches!(zone, Self::Forwarded(_)) && zone.label_count() >= 2;
+        let tree = tree.filter(|_| !configured.is_some_and(is_forwarded));
         // If several matches have the same apex, `max_by_key` returns the last one. A catalog
-        // domain or reverse tree thus wins over a loaded zone, and a loaded zone over an unloaded
+        // domain or reverse tree thus wins over a loaded zone, and a loaded zone over a configured
         // one.
-        let all = [unloaded, loaded, domain.or(tree)].into_iter().flatten();
+        let all = [configured, loaded, domain.or(tree)].into_iter().flatten();
         all.max_by_key(|zone| zone.label_count()).unwrap_or(Self::Outside)
+    }
+
+    /// Returns the most specific zone that contains the target of a CNAME.
+    pub(in crate::responder) fn for_name(name: &Name, context: &QueryContext<'c>) -> Self {
+        QName::parse(WireName::from(name).bytes())
+            .map_or(Self::Outside, |name| Self::longest_match(&name, name.label_count(), context))
     }
 
     /// Returns the number of labels in the zone's apex.
     pub(in crate::responder) fn label_count(self) -> usize {
         match self {
             Self::Static(zone) => zone.apex().iter().len(),
-            Self::Unloaded(apex) => apex.labels().count(),
+            Self::Unloaded(apex) | Self::Forwarded(apex) => apex.labels().count(),
             Self::Domain(domain) => domain.label_count,
             Self::Reverse4 | Self::Reverse6 => 2,
             Self::Outside => 0,

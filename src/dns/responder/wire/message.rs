@@ -396,7 +396,7 @@ fn write_header(
         | bit(encoded.is_authoritative, FLAG_AA)
         | bit(is_truncated, FLAG_TC)
         | bit(header.recursion_desired, FLAG_RD)
-        | bit(is_query && envelope.context.config.is_recursive, FLAG_RA)
+        | bit(is_query && envelope.context.config.offers_recursion(), FLAG_RA)
         | u16::from(encoded.rcode) & 0xF;
     let words =
         [header.id, flags].into_iter().chain(counts.map(|n| u16::try_from(n).unwrap_or(u16::MAX)));

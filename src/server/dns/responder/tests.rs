@@ -5,6 +5,7 @@ use hickory_proto::rr::{RData, Record};
 use lictor_base::model::config::forward::{ForwardConfig, Recursor};
 use lictor_base::model::name::Datacenter;
 use lictor_base::model::principal::Principal;
+use lictor_dns::forward::ForwarderHost;
 use lictor_dns::responder::QueryOptions;
 use lictor_dns::responder::upstream::{UpstreamAnswer, UpstreamQuery, UpstreamResult};
 use lictor_state::acl::{AclsDisabled, TokenError};
@@ -35,7 +36,8 @@ impl TokenResolver for FailingToken {
 
 async fn new_responder(tokens: impl TokenResolver, recursors: Vec<Recursor>) -> DnsResponder {
     let forward = ForwardConfig { recursors, ..ForwardConfig::default() };
-    let forwarder = Arc::new(Forwarder::new(&forward, Vec::new(), 1, 1).await.unwrap());
+    let host = ForwarderHost { in_flight_max: 1, ..ForwarderHost::default() };
+    let forwarder = Arc::new(Forwarder::new(&forward, host).await.unwrap());
     let (publisher, reader) = view_channel();
     publisher.publish_and_wake_all(View::new(Catalog::default()));
     let datacenter = Datacenter::new("dc1").unwrap();
@@ -112,11 +114,8 @@ impl UpstreamSource for FixedRecursor {
             Record::from_rdata(query.name.clone(), self.0, RData::A(A::new(192, 0, 2, host)))
         };
         Some(UpstreamResult::Answered(Arc::new(UpstreamAnswer {
-            rcode: ResponseCode::NoError,
             answers: (0..self.1).map(record).collect(),
-            authorities: Vec::new(),
-            additionals: Vec::new(),
-            stale_for: None,
+            ..UpstreamAnswer::empty(ResponseCode::NoError)
         })))
     }
 

@@ -19,7 +19,7 @@ use lictor_base::model::time::Now;
 use lictor_cluster::remote::{
     CatalogCache, CatalogCacheOptions, ServerRoute, SubscriberKind, handle_subscription,
 };
-use lictor_dns::forward::Forwarder;
+use lictor_dns::forward::{Forwarder, ForwarderHost};
 use lictor_dns::responder::{self, DnsTransport, IncomingQuery, QueryOptions, text};
 use lictor_dns::zone::ZoneSet;
 use lictor_state::acl::{AclsDisabled, Authorizer};
@@ -55,7 +55,8 @@ pub(in crate::dns) fn dns_config(datacenter: &str, node: &str) -> DnsConfig {
 
 pub(in crate::dns) fn new_handler(catalog: DnsCatalog, config: DnsConfig) -> DnsHandler {
     // The future is ready immediately, because there are no recursor host names to resolve.
-    let forwarder = Forwarder::new(&ForwardConfig::default(), Vec::new(), 1, 1).now_or_never();
+    let forwarder =
+        Forwarder::new(&ForwardConfig::default(), ForwarderHost::default()).now_or_never();
     let forwarder = forwarder.unwrap().unwrap();
     let tokens = Arc::new(AclsDisabled);
     let forwarder = Arc::new(forwarder);

@@ -31,6 +31,8 @@ pub struct DnsConfig {
     pub node: NodeName,
     /// Whether queries for names outside the served domains are forwarded to recursors.
     pub is_recursive: bool,
+    /// The zones of `dns_config.forward_zones`, whose names are forwarded to their own servers.
+    pub forwarded_zones: BTreeSet<String>,
     /// Whether answers about nodes in other datacenters use their WAN addresses instead of their
     /// LAN addresses.
     pub translate_wan_addrs: bool,
@@ -42,6 +44,9 @@ pub struct DnsConfig {
     pub server_zones: BTreeSet<String>,
     /// The zones of `dns_signing`. Queries for one get SERVFAIL until it has been signed.
     pub signed_zones: BTreeSet<String>,
+    /// The zones whose files are invalid. Queries for one get SERVFAIL unless the agent has an
+    /// earlier version, or the catalog has it as a dynamic zone.
+    pub invalid_zones: BTreeSet<String>,
     pub settings: DnsSettings,
 }
 
@@ -245,11 +250,13 @@ impl DnsConfig {
             datacenter,
             node,
             is_recursive: false,
+            forwarded_zones: BTreeSet::new(),
             translate_wan_addrs: false,
             access: DnsAccessList::default(),
             primary: PrimaryConfig::default(),
             server_zones: BTreeSet::new(),
             signed_zones: BTreeSet::new(),
+            invalid_zones: BTreeSet::new(),
             settings,
         }
     }

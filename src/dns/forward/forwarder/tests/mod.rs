@@ -10,25 +10,31 @@ use futures_util::future::join_all;
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use lictor_base::model::config::forward::{ForwardConfig, Recursor};
-use lictor_base::model::limits::MISMATCHED_REPLIES_MAX;
+use lictor_base::model::limits::{FORWARDS_MAX, MISMATCHED_REPLIES_MAX};
 use tokio::net::UdpSocket;
 use tokio::task::JoinSet;
 
-use super::{Forwarder, ForwarderOptions};
-use crate::forward::RecursorStatus;
+use super::{Forwarder, ForwarderHost, ForwarderOptions, PreparedRoutes};
 use crate::forward::clock::MonotonicClock;
 use crate::forward::hosts::HostAddresses;
+use crate::forward::prober;
 use crate::forward::scripted::ScriptedAction::{
-    self, Answer, Code, Elsewhere, Garbage, Mirror, NxDomain, OtherCase, PlainCode, Short, Silence,
-    Truncated, WrongId, WrongQuestion,
+    self, Answer, Code, Elsewhere, Garbage, Mirror, NxDomain, Short, Silence, Truncated, WrongId,
+    WrongQuestion,
 };
 use crate::forward::scripted::{ProbeBehavior, ScriptedRecursor};
-use crate::forward::upstreams::join_or_start_fetch;
+use crate::forward::selector::RecursorStatus;
+use crate::forward::upstreams::{Upstreams, join_or_start_fetch};
+use crate::forward::wire::QueryEntropy;
 use crate::responder::upstream::{UpstreamError, UpstreamQuery, UpstreamResult};
+
+mod forms;
 
 mod order;
 
 mod problems;
+
+mod zones;
 
 /// The behavior of a mock recursor: one list of actions for each UDP query that it receives, and
 /// one for each TCP query.
@@ -50,13 +56,15 @@ const LONG_NAME: &str = "a-name-with-enough-letters-to-tell.example.";
 
 fn a_query(name: &str) -> UpstreamQuery {
     let name = Name::from_ascii(name).unwrap();
-    UpstreamQuery { name, qtype: RecordType::A, dnssec_ok: false, checking_disabled: false }
+    UpstreamQuery::new(name, RecordType::A)
 }
 
 fn test_options() -> ForwarderOptions {
     let resolv_conf = "/nonexistent".into();
     let resolved_upstreams = "/nonexistent".into();
-    ForwarderOptions { resolv_conf, resolved_upstreams, ..ForwarderOptions::default() }
+    // Every letter is flipped, so that the form of a query can be recognized.
+    let entropy = || QueryEntropy { case_bits: [u64::MAX; 4], ..QueryEntropy::random() };
+    ForwarderOptions { resolv_conf, resolved_upstreams, entropy, ..ForwarderOptions::default() }
 }
 
 fn config(recursors: &[ScriptedRecursor], timeout: Duration) -> ForwardConfig {
@@ -71,9 +79,52 @@ async fn start_recursors(script: &[RecursorScript]) -> Vec<ScriptedRecursor> {
 }
 
 fn forwarder(config: &ForwardConfig, options: ForwarderOptions) -> Forwarder {
-    let hosts = HostAddresses::new();
-    let clock = MonotonicClock::Manual(0.into());
-    Forwarder::with_options(config, hosts, Vec::new(), 1, (options, clock)).unwrap()
+    forwarder_on(test_host(), config, options)
+}
+
+fn test_host() -> ForwarderHost {
+    ForwarderHost { in_flight_max: FORWARDS_MAX, ..ForwarderHost::default() }
+}
+
+fn forwarder_on(
+    host: ForwarderHost,
+    config: &ForwardConfig,
+    options: ForwarderOptions,
+) -> Forwarder {
+    let routes = PreparedRoutes::new(config, HostAddresses::new(), &host.listeners, &options);
+    Forwarder::start(routes.unwrap(), host, options, MonotonicClock::Manual(0.into()))
+}
+
+async fn reload(forwarder: &Forwarder, config: &ForwardConfig) {
+    forwarder.reconfigure(forwarder.prepare(config).await.unwrap());
+}
+
+/// Probes the servers of all routes once.
+async fn probe(forwarder: &Forwarder) {
+    for servers in forwarder.shared.routes.load_full().iter() {
+        prober::probe_route(Arc::clone(&forwarder.shared), Arc::clone(servers)).await;
+    }
+}
+
+fn recursors_of(forwarder: &Forwarder) -> Arc<Upstreams> {
+    forwarder.shared.routes.load().recursors.load_full()
+}
+
+fn first_status(forwarder: &Forwarder) -> RecursorStatus {
+    recursors_of(forwarder).selector.lock().statuses(forwarder.shared.clock.now())[0].1
+}
+
+async fn resolve(forwarder: &Forwarder, name: &str) -> String {
+    format_fetched(&forwarder.answer_from_cache_or_recursors(a_query(name)).await)
+}
+
+async fn wait_until(what: &str, condition: impl Fn() -> bool) {
+    let waiting = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(10 * LONG_TIMEOUT, waiting).await.expect(what);
 }
 
 /// Advances the clock that the cache uses.
@@ -87,7 +138,7 @@ fn advance_clock(forwarder: &Forwarder, duration: Duration) {
 
 /// Waits for the background fetch of `query`, starting one if necessary.
 async fn wait_for_fetch(forwarder: &Forwarder, query: &UpstreamQuery) {
-    let upstreams = forwarder.shared.upstreams.load_full();
+    let upstreams = recursors_of(forwarder);
     join_or_start_fetch(&forwarder.shared, &upstreams, query).ok().unwrap().wait_for_result().await;
 }
 
@@ -106,18 +157,14 @@ fn format_fetched(fetched: &UpstreamResult) -> String {
     text
 }
 
-async fn check(timeout: Duration, script: &[RecursorScript], expected: &Expect) {
-    check_name("www.Example.", timeout, script, expected).await;
-}
-
 /// Fetches the same query twice, letting the cache expire in between. Asserts both results and the
 /// queries that each recursor received.
-async fn check_name(name: &str, timeout: Duration, script: &[RecursorScript], expected: &Expect) {
+async fn check(timeout: Duration, script: &[RecursorScript], expected: &Expect) {
     let recursors = start_recursors(script).await;
     let forwarder = forwarder(&config(&recursors, timeout), test_options());
     let mut text = String::new();
     for _ in 0..2 {
-        let fetched = forwarder.answer_from_cache_or_recursors(a_query(name)).await;
+        let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
         writeln!(text, "{}", format_fetched(&fetched)).unwrap();
         advance_clock(&forwarder, Duration::from_secs(120));
     }
@@ -175,7 +222,7 @@ async fn nxdomain_is_an_answer() {
         &expect![[r#"
             NXDomain, example. 60 SOA
             NXDomain, example. 60 SOA
-            asked: udp udp
+            asked: udp udp/Lowercase udp udp/Lowercase
             asked: 
         "#]],
     )
@@ -190,36 +237,6 @@ async fn truncated_answer_is_retried_over_tcp() {
         &expect![[r#"
             NoError, www.example. 60 A
             NoError, www.example. 60 A
-            asked: udp tcp udp tcp
-        "#]],
-    )
-    .await;
-}
-
-#[tokio::test]
-async fn case_mismatch_confirmed_over_tcp_disables_0x20() {
-    check_name(
-        LONG_NAME,
-        LONG_TIMEOUT,
-        &[(&[&[OtherCase]], &[&[OtherCase]])],
-        &expect![[r#"
-            NoError, a-name-with-enough-letters-to-tell.example. 60 A
-            NoError, a-name-with-enough-letters-to-tell.example. 60 A
-            asked: udp tcp udp
-        "#]],
-    )
-    .await;
-}
-
-#[tokio::test]
-async fn forged_case_mismatch_keeps_0x20() {
-    check_name(
-        LONG_NAME,
-        LONG_TIMEOUT,
-        &[(&[&[OtherCase, Answer]], &[&[Answer]])],
-        &expect![[r#"
-            NoError, a-name-with-enough-letters-to-tell.example. 60 A
-            NoError, a-name-with-enough-letters-to-tell.example. 60 A
             asked: udp tcp udp tcp
         "#]],
     )
@@ -242,20 +259,6 @@ async fn flood_of_wrong_replies_falls_back_to_tcp() {
 }
 
 #[tokio::test]
-async fn formerr_disables_edns() {
-    check(
-        LONG_TIMEOUT,
-        &[(&[&[PlainCode(ResponseCode::FormErr)], &[Answer]], &[&[Silence]])],
-        &expect![[r#"
-            NoError, www.example. 60 A
-            NoError, www.example. 60 A
-            asked: udp udp udp
-        "#]],
-    )
-    .await;
-}
-
-#[tokio::test]
 async fn lost_datagram_is_retransmitted() {
     check(
         LONG_TIMEOUT / 5,
@@ -272,7 +275,8 @@ async fn lost_datagram_is_retransmitted() {
 #[tokio::test]
 async fn each_query_has_random_port_id_and_case() {
     let recursors = start_recursors(&[(&[&[Answer]], &[&[Silence]])]).await;
-    let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
+    let options = ForwarderOptions { entropy: QueryEntropy::random, ..test_options() };
+    let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), options);
     for _ in 0..20 {
         let fetched = forwarder.answer_from_cache_or_recursors(a_query(LONG_NAME)).await;
         assert_eq!(format_fetched(&fetched), format!("NoError, {LONG_NAME} 60 A"));
@@ -312,23 +316,19 @@ async fn cached_answer_is_served_until_stale_limit() {
         let fetched = format_fetched(
             &forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await,
         );
-        writeln!(
-            text,
-            "{seconds}: {cached}; {fetched}; {}",
-            recursors[0].format_received_transports().len()
-        )
-        .unwrap();
+        writeln!(text, "{seconds}: {cached}; {fetched}; {}", recursors[0].received.lock().len())
+            .unwrap();
     }
     expect![[r#"
-        0: asks; NoError, www.example. 60 A; 3
-        20: NoError, www.example. 40 A; NoError, www.example. 40 A; 3
-        39: NoError, www.example. 1 A; NoError, www.example. 1 A; 3
-        1: asks; NoError, www.example. 30 A, stale; 7
-        1: NoError, www.example. 30 A, stale; NoError, www.example. 30 A, stale; 7
-        30: asks; NoError, www.example. 30 A, stale; 11
-        86000: asks; NoError, www.example. 30 A, stale; 15
-        400: asks; no recursor gave an answer; 19
-        5: asks; no recursor gave an answer; 23
+        0: asks; NoError, www.example. 60 A; 1
+        20: NoError, www.example. 40 A; NoError, www.example. 40 A; 1
+        39: NoError, www.example. 1 A; NoError, www.example. 1 A; 1
+        1: asks; NoError, www.example. 30 A, stale; 2
+        1: NoError, www.example. 30 A, stale; NoError, www.example. 30 A, stale; 2
+        30: asks; NoError, www.example. 30 A, stale; 3
+        86000: asks; NoError, www.example. 30 A, stale; 5
+        400: asks; no recursor gave an answer; 7
+        5: asks; no recursor gave an answer; 9
     "#]]
     .assert_eq(&text);
 }
@@ -343,7 +343,7 @@ async fn stale_answer_is_served_before_client_timeout() {
     advance_clock(&forwarder, Duration::from_secs(61));
     let first = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&first), "NoError, www.example. 30 A, stale");
-    assert_eq!(forwarder.stats().in_flight, 1, "the fetch continues");
+    assert_eq!(forwarder.shared.limits.fetches.used(), 1, "the fetch continues");
     wait_for_fetch(&forwarder, &a_query("www.example.")).await;
     let second = forwarder.lookup_cached(&a_query("www.example.")).unwrap();
     assert_eq!(format_fetched(&second), "NoError, www.example. 30 A, stale");
@@ -355,12 +355,7 @@ async fn stale_answer_is_served_before_client_timeout() {
 
 /// Waits until the first recursor has failed its liveness probe.
 async fn wait_for_demotion(forwarder: &Forwarder) {
-    let demoted = async {
-        while forwarder.stats().recursors[0].1 != RecursorStatus::Lame {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(10 * LONG_TIMEOUT, demoted).await.expect("the recursor is demoted");
+    wait_until("the recursor is demoted", || first_status(forwarder) == RecursorStatus::Lame).await;
 }
 
 #[tokio::test]
@@ -413,8 +408,8 @@ async fn cancelled_client_does_not_cancel_fetch() {
 #[tokio::test]
 async fn queries_beyond_in_flight_limit_fail_fast() {
     let recursors = start_recursors(&[(&[&[Answer], &[Silence]], &[&[Silence]])]).await;
-    let options = ForwarderOptions { in_flight_max: 2, ..test_options() };
-    let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), options);
+    let host = ForwarderHost { in_flight_max: 2, ..test_host() };
+    let forwarder = forwarder_on(host, &config(&recursors, LONG_TIMEOUT), test_options());
     forwarder.answer_from_cache_or_recursors(a_query("known.example.")).await;
     advance_clock(&forwarder, Duration::from_secs(61));
     let a = a_query("a.example.");
@@ -428,7 +423,7 @@ async fn queries_beyond_in_flight_limit_fail_fast() {
         .await
     };
     let others = async {
-        while forwarder.stats().in_flight < 2 {
+        while forwarder.shared.limits.fetches.used() < 2 {
             tokio::task::yield_now().await;
         }
         let refused = forwarder.answer_from_cache_or_recursors(c.clone()).await;
@@ -436,7 +431,7 @@ async fn queries_beyond_in_flight_limit_fail_fast() {
         assert!(forwarder.lookup_cached(&c).is_none(), "overload errors are not cached");
         let stale = forwarder.answer_from_cache_or_recursors(a_query("known.example.")).await;
         assert_eq!(format_fetched(&stale), "NoError, known.example. 30 A, stale");
-        assert_eq!(forwarder.stats().in_flight, 2);
+        assert_eq!(forwarder.shared.limits.fetches.used(), 2);
     };
     tokio::select! {
         biased;
@@ -462,7 +457,7 @@ async fn looped_query_joins_its_own_fetch() {
         while let Ok(length) = socket.recv(&mut buffer).await {
             let query = Message::from_vec(&buffer[..length]).unwrap();
             let name = query.queries[0].name().clone();
-            if query.queries[0].query_type() == RecordType::A {
+            if query.edns.is_some() && name == a_query("www.example.").name {
                 count.fetch_add(1, Ordering::Relaxed);
                 let back = Arc::clone(&back);
                 fetches.spawn(async move {
@@ -487,7 +482,8 @@ async fn query_looped_by_recursor_triggers_probe() {
     let script: RecursorScript = (&[&[Silence]], &[&[Silence]]);
     let recursors = start_recursors(&[script]).await;
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
-    let is_suspected = || forwarder.shared.probe_trigger.notified().now_or_never().is_some();
+    let is_suspected =
+        || recursors_of(&forwarder).route.probe_trigger.notified().now_or_never().is_some();
     let triggers_probe = |client: Ipv4Addr, name: &str| {
         forwarder.probe_if_loop_suspected(client.into(), &a_query(name));
         is_suspected()

@@ -10,16 +10,16 @@ use parking_lot::Mutex;
 
 use super::{
     LONG_TIMEOUT, RecursorScript, SHORT_TIMEOUT, a_query, advance_clock, check, config,
-    format_fetched, forwarder, start_recursors, test_options,
+    first_status, format_fetched, forwarder, forwarder_on, probe, recursors_of, reload,
+    start_recursors, test_host, test_options,
 };
-use crate::forward::clock::MonotonicClock;
-use crate::forward::forwarder::{Forwarder, ForwarderOptions};
-use crate::forward::hosts::HostAddresses;
+use crate::forward::ForwardError;
+use crate::forward::forwarder::{Forwarder, ForwarderHost, ForwarderOptions};
 use crate::forward::scripted::ScriptedAction::{
     Answer, Code, DeadAlias, Garbage, Late, NxDomain, Silence, Truncated,
 };
 use crate::forward::scripted::{ProbeBehavior, ScriptedRecursor};
-use crate::forward::{ForwardError, RecursorStatus, prober};
+use crate::forward::selector::RecursorStatus;
 
 #[tokio::test]
 async fn error_fails_over_to_next_recursor() {
@@ -31,7 +31,7 @@ async fn error_fails_over_to_next_recursor() {
         &expect![[r#"
             NoError, www.example. 5 A
             NoError, www.example. 5 A
-            asked: udp udp
+            asked: udp udp/Plain udp udp/Plain
             asked: udp udp
         "#]],
     )
@@ -47,9 +47,9 @@ async fn error_fails_over_to_next_recursor() {
         &expect![[r#"
             NoError, www.example. 5 A
             NoError, www.example. 5 A
-            asked: udp udp
-            asked: udp udp
-            asked: udp tcp udp tcp
+            asked: udp udp/Plain udp udp/Plain
+            asked: udp udp/Plain udp udp/Plain
+            asked: udp tcp udp/Plain tcp/Plain udp tcp udp/Plain tcp/Plain
             asked: udp udp
         "#]],
     )
@@ -85,18 +85,17 @@ async fn looping_recursor_is_excluded_until_loop_ends() {
     let loops = ProbeBehavior::LoopBack(Arc::clone(&back));
     let recursors = [ScriptedRecursor::start(&[&[Answer]], &[&[Silence]], loops).await];
     let forwarder = Arc::new(forwarder(&config(&recursors, LONG_TIMEOUT), test_options()));
-    let probe = async || prober::probe_all_recursors(Arc::clone(&forwarder.shared)).await;
-    let status = || forwarder.stats().recursors[0].1;
-    probe().await;
+    let status = || first_status(&forwarder);
+    probe(&forwarder).await;
     assert_eq!(status(), RecursorStatus::Good);
     *back.lock() = Some(Arc::clone(&forwarder));
-    probe().await;
+    probe(&forwarder).await;
     assert_eq!(status(), RecursorStatus::Loops);
     let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "the recursors forward to this agent");
     assert_eq!(recursors[0].format_received_transports(), "", "a looping recursor is not queried");
     *back.lock() = None;
-    probe().await;
+    probe(&forwarder).await;
     assert_eq!(status(), RecursorStatus::Good);
     advance_clock(&forwarder, Duration::from_secs(2));
     let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
@@ -108,8 +107,7 @@ async fn recovered_recursor_is_queried_first_again() {
     let script: RecursorScript = (&[&[Answer]], &[&[Silence]]);
     let recursors = start_recursors(&[script, script]).await;
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
-    let probe = async || prober::probe_all_recursors(Arc::clone(&forwarder.shared)).await;
-    probe().await;
+    probe(&forwarder).await;
     forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     let [first, second] = <[_; 2]>::try_from(recursors).ok().unwrap();
     let address = first.address;
@@ -118,11 +116,11 @@ async fn recovered_recursor_is_queried_first_again() {
         advance_clock(&forwarder, Duration::from_secs(400));
         forwarder.answer_from_cache_or_recursors(a_query(&format!("{number}.example."))).await;
     }
-    probe().await;
+    probe(&forwarder).await;
     super::wait_for_demotion(&forwarder).await;
     let first = ScriptedRecursor::start_at(address, &[&[Answer]], &[&[Silence]]).await;
-    probe().await;
-    assert_eq!(forwarder.stats().recursors[0].1, RecursorStatus::Good, "no time has passed");
+    probe(&forwarder).await;
+    assert_eq!(first_status(&forwarder), RecursorStatus::Good, "no time has passed");
     forwarder.answer_from_cache_or_recursors(a_query("new.example.")).await;
     assert_eq!(
         (first.format_received_transports(), second.format_received_transports()),
@@ -159,7 +157,7 @@ async fn negative_answer_from_fallback_is_not_trusted() {
         advance_clock(&forwarder, Duration::from_secs(61));
         let fetched = forwarder.answer_from_cache_or_recursors(a_query("db.corp.example.")).await;
         assert_eq!(format_fetched(&fetched), "NoError, db.corp.example. 30 A, stale");
-        assert_eq!(recursors[1].format_received_transports(), "udp");
+        assert!(!recursors[1].received.lock().is_empty(), "the fallback was queried");
     }
 }
 
@@ -170,12 +168,12 @@ async fn recursor_hostnames_use_system_resolver() {
         let recursors = vec![Recursor::Host(host.to_owned(), recursors[0].address.port())];
         ForwardConfig { recursors, timeout: LONG_TIMEOUT, ..Default::default() }
     };
-    let forwarder = Forwarder::new(&named("localhost"), Vec::new(), 10, 1).await.unwrap();
+    let forwarder = Forwarder::new(&named("localhost"), test_host()).await.unwrap();
     let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "NoError, www.example. 60 A");
     // A host name that does not resolve now may resolve later, so it still counts as a recursor.
-    forwarder.reconfigure(&named("not a host")).await.unwrap();
-    assert!(forwarder.has_recursors() && forwarder.stats().recursors.is_empty());
+    reload(&forwarder, &named("not a host")).await;
+    assert!(forwarder.has_recursors() && recursors_of(&forwarder).addresses().is_empty());
     let fetched = forwarder.answer_from_cache_or_recursors(a_query("other.example.")).await;
     assert_eq!(format_fetched(&fetched), "no recursor could be reached");
 }
@@ -188,12 +186,9 @@ async fn reload_expires_the_cache() {
     let second = config(&recursors[1..], LONG_TIMEOUT);
     let forwarder = forwarder(&first, test_options());
     forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
-    forwarder
-        .reconfigure(&ForwardConfig { strategy: RecursorStrategy::Random, ..first })
-        .await
-        .unwrap();
+    reload(&forwarder, &ForwardConfig { strategy: RecursorStrategy::Random, ..first }).await;
     assert!(forwarder.lookup_cached(&a_query("www.example.")).is_none());
-    forwarder.reconfigure(&second).await.unwrap();
+    reload(&forwarder, &second).await;
     assert!(forwarder.lookup_cached(&a_query("www.example.")).is_none());
     forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(
@@ -203,7 +198,7 @@ async fn reload_expires_the_cache() {
         ),
         ("udp", "udp")
     );
-    forwarder.reconfigure(&ForwardConfig::default()).await.unwrap();
+    reload(&forwarder, &ForwardConfig::default()).await;
     assert!(!forwarder.has_recursors());
     forwarder.stop().await;
 }
@@ -215,19 +210,12 @@ async fn resolv_conf_is_reread_on_reconfigure() {
     let config = ForwardConfig { recursors: vec![Recursor::System], ..Default::default() };
     let options = ForwarderOptions { resolv_conf: resolv_conf.clone(), ..test_options() };
     let listeners = vec!["127.0.0.1:53".parse().unwrap()];
-    let forwarder = Forwarder::with_options(
-        &config,
-        HostAddresses::new(),
-        listeners,
-        1,
-        (options, MonotonicClock::start()),
-    );
-    let forwarder = forwarder.unwrap();
-    assert!(forwarder.stats().recursors.is_empty(), "there is no file yet");
+    let forwarder = forwarder_on(ForwarderHost { listeners, ..test_host() }, &config, options);
+    assert!(recursors_of(&forwarder).addresses().is_empty(), "there is no file yet");
     fs_err::write(&resolv_conf, "nameserver 127.0.0.1\nnameserver 127.0.0.53\n").unwrap();
-    forwarder.reconfigure(&config).await.unwrap();
+    reload(&forwarder, &config).await;
     let formatted: Vec<_> =
-        forwarder.stats().recursors.iter().map(|(address, _)| address.to_string()).collect();
+        recursors_of(&forwarder).addresses().iter().map(ToString::to_string).collect();
     assert_eq!(formatted, ["127.0.0.53:53"]);
 }
 
@@ -236,7 +224,8 @@ async fn own_listener_is_rejected_as_recursor() {
     let address = "127.0.0.1:8600".parse().unwrap();
     let config =
         ForwardConfig { recursors: vec![Recursor::Address(address)], ..ForwardConfig::default() };
-    let refused = Forwarder::new(&config, vec!["0.0.0.0:8600".parse().unwrap()], 1, 1).await;
+    let host = ForwarderHost { listeners: vec!["0.0.0.0:8600".parse().unwrap()], ..test_host() };
+    let refused = Forwarder::new(&config, host).await;
     assert_eq!(refused.err(), Some(ForwardError::OwnListener(address)));
 }
 
@@ -261,7 +250,7 @@ async fn recursor_with_a_dead_upstream_does_not_delay_the_fallback() {
             .await,
     ];
     let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
-    forwarder.shared.upstreams.load().selector.lock().record_missed_probe(recursors[0].address);
+    recursors_of(&forwarder).selector.lock().record_missed_probe(recursors[0].address);
     // Waiting for the first recursor would retransmit the first query, and get its answer.
     for (name, ttl) in [("outside.example.", 5), ("db.example.", 60)] {
         let fetched = forwarder.answer_from_cache_or_recursors(a_query(name)).await;
@@ -275,7 +264,7 @@ async fn answer_that_a_reload_has_expired_is_used_while_the_recursor_fails() {
     let config = config(&recursors, LONG_TIMEOUT);
     let forwarder = forwarder(&config, test_options());
     forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
-    forwarder.reconfigure(&config).await.unwrap();
+    reload(&forwarder, &config).await;
     let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "NoError, www.example. 30 A, stale");
 }
@@ -306,7 +295,7 @@ async fn fallback_is_not_overruled_by_a_removed_recursor() {
     .await;
     let forwarder = forwarder(&config(&recursors[..1], LONG_TIMEOUT), test_options());
     forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
-    forwarder.reconfigure(&config(&recursors[1..], LONG_TIMEOUT)).await.unwrap();
+    reload(&forwarder, &config(&recursors[1..], LONG_TIMEOUT)).await;
     let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
     assert_eq!(format_fetched(&fetched), "NXDomain, example. 1 SOA");
 }

@@ -1,29 +1,30 @@
 //! Tests the problem that no recursor is usable, and the addresses that `system` stands for.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hickory_proto::op::ResponseCode;
 use lictor_base::model::config::forward::{ForwardConfig, Recursor};
-use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_base::problems::ProblemSource;
 use parking_lot::Mutex;
 
-use super::{LONG_TIMEOUT, a_query, config, forwarder, start_recursors, test_options};
+use super::{
+    LONG_TIMEOUT, a_query, advance_clock, config, forwarder, probe, recursors_of, reload, resolve,
+    start_recursors, test_options,
+};
 use crate::forward::forwarder::{Forwarder, ForwarderOptions};
-use crate::forward::prober;
-use crate::forward::scripted::ScriptedAction::{Answer, Code, Silence};
+use crate::forward::scripted::ScriptedAction::{Answer, Code, Garbage, Silence};
 use crate::forward::scripted::{ProbeBehavior, ScriptedRecursor};
 
-/// Returns a function that returns the cause of the forwarder's problem, or an empty string.
-fn watch_cause(forwarder: &Forwarder) -> impl Fn() -> String + use<> {
-    let problems = ProblemList::default();
-    forwarder.report_problems_to(problems.clone());
+/// Returns a function that returns the causes of the forwarder's problems, or an empty string.
+pub(super) fn watch_cause(forwarder: &Forwarder) -> impl Fn() -> String + use<> {
+    let problems = forwarder.shared.problems.clone();
     move || problems.of_source(ProblemSource::Recursors).into_iter().map(|it| it.cause).collect()
 }
 
-async fn probe_twice(forwarder: &Forwarder) {
-    for _ in 0..2 {
-        prober::probe_all_recursors(Arc::clone(&forwarder.shared)).await;
-    }
+pub(super) async fn probe_twice(forwarder: &Forwarder) {
+    probe(forwarder).await;
+    probe(forwarder).await;
 }
 
 #[tokio::test]
@@ -40,7 +41,7 @@ async fn problem_lasts_while_all_recursors_are_down() {
     recursors.remove(0).stop().await;
     probe_twice(&forwarder).await;
     assert!(cause().contains(&format!("{address} does not resolve names, ")), "{}", cause());
-    forwarder.reconfigure(&config).await.unwrap();
+    reload(&forwarder, &config).await;
     assert_ne!(cause(), "", "a reload does not end the problem");
     let _restarted = ScriptedRecursor::start_at(address, &[&[Answer]], &[&[Silence]]).await;
     probe_twice(&forwarder).await;
@@ -58,6 +59,25 @@ async fn failing_name_is_no_problem() {
 }
 
 #[tokio::test]
+async fn recursor_that_answers_only_probes_is_a_problem() {
+    let mut script = vec![&[Garbage][..]; 10];
+    script.push(&[Answer]);
+    let recursors = [ScriptedRecursor::start(&script, &[], ProbeBehavior::NxDomain).await];
+    let forwarder = forwarder(&config(&recursors, LONG_TIMEOUT), test_options());
+    let cause = watch_cause(&forwarder);
+    for number in 0..10 {
+        resolve(&forwarder, &format!("host{number}.example.")).await;
+    }
+    probe(&forwarder).await;
+    assert_eq!(cause(), "");
+    advance_clock(&forwarder, Duration::from_secs(30));
+    probe(&forwarder).await;
+    assert!(cause().ends_with("gives no usable reply to the queries of clients"), "{}", cause());
+    resolve(&forwarder, "www.example.").await;
+    assert_eq!(cause(), "");
+}
+
+#[tokio::test]
 async fn loop_is_a_problem_until_the_recursor_is_removed() {
     let back = Arc::new(Mutex::new(None));
     let loops = ProbeBehavior::LoopBack(Arc::clone(&back));
@@ -67,7 +87,7 @@ async fn loop_is_a_problem_until_the_recursor_is_removed() {
     *back.lock() = Some(Arc::clone(&forwarder));
     probe_twice(&forwarder).await;
     assert!(cause().ends_with("forwards back to this agent"), "{}", cause());
-    forwarder.reconfigure(&ForwardConfig::default()).await.unwrap();
+    reload(&forwarder, &ForwardConfig::default()).await;
     assert_eq!(cause(), "");
 }
 
@@ -89,9 +109,10 @@ async fn system_follows_the_upstream_servers_of_resolved() {
     assert!(forwarder.has_recursors(), "the responder must forward once a server appears");
     for server in ["127.0.0.2", "127.0.0.3"] {
         fs_err::write(&upstreams, format!("nameserver {server}\n")).unwrap();
-        forwarder.shared.wait_for_system_change().await;
-        forwarder.shared.refresh_recursor_addresses().await;
-        let addresses = forwarder.shared.upstreams.load().addresses().to_vec();
+        let servers = Arc::clone(&forwarder.shared.routes.load().recursors);
+        forwarder.shared.wait_for_system_change(&servers).await;
+        forwarder.shared.refresh_addresses(&servers).await;
+        let addresses = recursors_of(&forwarder).addresses().to_vec();
         assert_eq!(format!("{addresses:?}"), format!("[{server}:53]"));
         assert_eq!(cause(), "");
     }
