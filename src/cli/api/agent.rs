@@ -45,6 +45,9 @@ pub(crate) struct DebugConfig {
     pub(crate) dns_addrs: Option<Vec<String>>,
     #[serde(rename = "DNSDomain")]
     pub(crate) dns_domain: Option<String>,
+    /// The servers of each forwarded zone.
+    #[serde(default, rename = "DNSForwardZones")]
+    pub(crate) dns_forward_zones: BTreeMap<String, Value>,
     #[serde(rename = "DNSARecordLimit")]
     pub(crate) a_record_limit: Option<Number>,
     #[serde(rename = "DNSOnlyPassing")]

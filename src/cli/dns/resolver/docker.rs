@@ -85,7 +85,8 @@ impl DockerEngine {
             script += "# `containers` needs the engine's socket. Access to it is equivalent to root.\n\
                        usermod -aG docker lictor\nsystemctl restart lictor\n";
         }
-        let AgentDns { address, domain } = agent;
+        let address = agent.address();
+        let domain = &agent.domain;
         script + &format!("lictor resolver check -domain {domain} -dns-addr '{address}'")
     }
 }

@@ -40,6 +40,16 @@ impl AddressLookupResult {
         matches!(self, Self::Found(_))
     }
 
+    /// Returns whether the name exists, and ends the C library's search.
+    pub(super) fn has_records(&self) -> bool {
+        matches!(self, Self::Found(_) | Self::Alias(_))
+    }
+
+    /// Returns whether this is an agent's answer for [`AgentDns::probe_name`](super::AgentDns).
+    pub(super) fn is_probe_answer(&self) -> bool {
+        *self == Self::Found([Ipv4Addr::new(10, 0, 0, 1).into()].into())
+    }
+
     /// Returns whether the C library would accept this result (NOERROR or NXDOMAIN) instead of
     /// trying the next name server in resolv.conf.
     pub(super) fn is_conclusive_answer(&self) -> bool {

@@ -41,9 +41,12 @@ pub(crate) enum ResolverCommand {
     #[command(after_help = "lictor resolver check\nlictor resolver check web.service.consul\n\
         The exit code is 1 if a hop is wrong.")]
     Check {
-        /// A name in the agent's domain; by default the name of the service `consul`
+        /// A name in the agent's domain or in a forwarded one, or a short name; by default the name of the service `consul`
         #[arg(value_name = "NAME", value_parser = parse_host_name)]
         name: Option<String>,
+        /// The agent's DNS address; queried from the agent by default [env: LICTOR_DNS_ADDR]
+        #[arg(long, value_name = "ADDRESS")]
+        dns_addr: Option<String>,
         #[command(flatten)]
         agent: AgentDnsFlags,
     },
@@ -55,6 +58,9 @@ pub(crate) enum ResolverCommand {
         /// `systemd-resolved`, `dnsmasq`, `unbound`, `bind`, `coredns`, `resolv.conf` for no resolver, or `docker` for a script that also sets up containers
         #[arg(value_name = "KIND")]
         kind: Option<SetupTarget>,
+        /// The DNS address of an agent; repeat it for several agents. It is queried from the agent by default [env: LICTOR_DNS_ADDR]
+        #[arg(long, value_name = "ADDRESS")]
+        dns_addr: Vec<String>,
         #[command(flatten)]
         agent: AgentDnsFlags,
     },
@@ -62,9 +68,6 @@ pub(crate) enum ResolverCommand {
 
 #[derive(Args)]
 pub(crate) struct AgentDnsFlags {
-    /// The agent's DNS address; queried from the agent by default [env: LICTOR_DNS_ADDR]
-    #[arg(long, value_name = "ADDRESS")]
-    dns_addr: Option<String>,
     /// The agent's domain; queried from the agent by default
     #[arg(long, value_name = "DOMAIN", value_parser = parse_host_name)]
     domain: Option<String>,
@@ -74,11 +77,16 @@ pub(crate) struct AgentDnsFlags {
 
 pub(crate) fn run(command: &ResolverCommand, output: &mut Output) -> Result<(), CliError> {
     match command {
-        ResolverCommand::Check { name, agent } => {
-            check::run(&AgentDns::discover(agent, output)?, name.as_deref(), output)
+        ResolverCommand::Check { name, dns_addr, agent } => {
+            // The report shows whether any assumed values were right.
+            let (agent, _) = AgentDns::discover(dns_addr.as_slice(), agent, output)?;
+            check::run(agent, name.as_deref(), output)
         }
-        ResolverCommand::Setup { kind: Some(kind), agent } => {
-            let agent = AgentDns::discover(agent, output)?;
+        ResolverCommand::Setup { kind: Some(kind), dns_addr, agent } => {
+            let (agent, assumption) = AgentDns::discover(dns_addr, agent, output)?;
+            if let Some(assumption) = assumption {
+                output.print_diagnostic(&format!("warning: {assumption}"));
+            }
             output.print_text(&match kind {
                 SetupTarget::Resolver(kind) => kind.setup_instructions(&agent),
                 SetupTarget::Docker => docker::setup(&agent)?,
@@ -92,48 +100,82 @@ pub(crate) fn run(command: &ResolverCommand, output: &mut Output) -> Result<(), 
     }
 }
 
-/// The agent's DNS address and domain, which a resolver needs in order to forward to it.
+/// The DNS addresses and the domain of agents, which a resolver needs in order to forward to them.
 struct AgentDns {
-    address: SocketAddr,
+    /// Never empty. Only `setup` accepts several.
+    addresses: Vec<SocketAddr>,
+    /// Whether the user gave the addresses.
+    is_explicit: bool,
     /// Lowercase, without a trailing dot.
     domain: String,
+    /// The agent's forwarded zones in the same notation, if it reveals them.
+    forwarded_zones: Vec<String>,
 }
 
 impl AgentDns {
-    /// Takes each value from the flags, or else from the agent. If the agent cannot be queried,
-    /// reads the package's configuration, or else warns and uses the defaults.
-    fn discover(flags: &AgentDnsFlags, output: &mut Output) -> Result<Self, CliError> {
-        let explicit = server::configured_dns_address(flags.dns_addr.as_deref());
-        let explicit =
-            explicit.map(|text| server::resolve_address(&text, server::DNS_PORT)).transpose()?;
-        if let (Some(address), Some(domain)) = (explicit, flags.domain.clone()) {
-            return Ok(Self { address, domain });
+    fn new(address: SocketAddr, domain: &str) -> Self {
+        Self {
+            addresses: vec![address],
+            is_explicit: false,
+            domain: domain.to_owned(),
+            forwarded_zones: Vec::new(),
         }
-        let client = AgentClient::new(&flags.http, output)?;
-        let address = explicit.map_or_else(|| server::discover_agent_dns_address(&client), Ok)?;
-        let settings = client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self"));
-        if settings.is_err()
-            && client.host() == Some("127.0.0.1")
+    }
+
+    /// Takes each value from the flags, or else from the agent. If the agent cannot be queried,
+    /// reads the package's configuration, or else uses the defaults and also returns a message that
+    /// says so.
+    fn discover(
+        dns_addrs: &[String],
+        flags: &AgentDnsFlags,
+        output: &mut Output,
+    ) -> Result<(Self, Option<String>), CliError> {
+        let addresses = parse_dns_addresses(dns_addrs)?;
+        let (mut agent, reason) = match (addresses.first(), &flags.domain) {
+            (Some(address), Some(domain)) => (Self::new(*address, domain), None),
+            (address, _) => Self::query(&AgentClient::new(&flags.http, output)?, address.copied())?,
+        };
+        if !addresses.is_empty() {
+            agent.addresses = addresses;
+            agent.is_explicit = true;
+        }
+        if let Some(domain) = &flags.domain {
+            agent.domain.clone_from(domain);
+        }
+        let assumption = reason.map(|reason| {
+            let addresses = agent.join_addresses(" ", |it| format!("-dns-addr {it}"));
+            format!("{reason}; assuming -domain {} {addresses}", agent.domain)
+        });
+        Ok((agent, assumption))
+    }
+
+    /// Returns the agent's settings, or the defaults and the reason why those are used.
+    fn query(
+        client: &AgentClient,
+        address: Option<SocketAddr>,
+    ) -> Result<(Self, Option<&'static str>), CliError> {
+        let address = address.map_or_else(|| server::discover_agent_dns_address(client), Ok)?;
+        let mut agent = Self::new(address, "consul");
+        let reason = match client.fetch_json::<AgentSelf>(&ApiRequest::get("", "/v1/agent/self")) {
+            Ok(AgentSelf { debug_config, .. }) => {
+                if let Some(Ok(domain)) = debug_config.dns_domain.as_deref().map(parse_host_name) {
+                    agent.domain = domain;
+                }
+                let zones = debug_config.dns_forward_zones.keys();
+                agent.forwarded_zones = zones.filter_map(|it| parse_host_name(it).ok()).collect();
+                return Ok((agent, None));
+            }
+            Err(CliError::HttpStatus { code: 403, .. }) => {
+                "the agent shows its settings only to a token with `agent:read`"
+            }
+            Err(_) => "no agent answers over HTTP",
+        };
+        if client.host() == Some("127.0.0.1")
             && let Some(packaged) = Self::from_package_config()
         {
-            let domain = flags.domain.clone().unwrap_or(packaged.domain);
-            return Ok(Self { address: explicit.unwrap_or(packaged.address), domain });
+            return Ok((packaged, None));
         }
-        let configured = settings.as_ref().ok().and_then(|settings| {
-            parse_host_name(settings.debug_config.dns_domain.as_deref()?).ok()
-        });
-        let domain = flags.domain.clone().or(configured).unwrap_or_else(|| "consul".to_owned());
-        if let Err(error) = settings {
-            let reason = if matches!(error, CliError::HttpStatus { code: 403, .. }) {
-                "the agent shows its settings only to a token with `agent:read`"
-            } else {
-                "no agent answers over HTTP"
-            };
-            output.print_diagnostic(&format!(
-                "warning: {reason}; assuming -domain {domain} -dns-addr {address}"
-            ));
-        }
-        Ok(Self { address, domain })
+        Ok((agent, Some(reason)))
     }
 
     fn from_package_config() -> Option<Self> {
@@ -141,8 +183,55 @@ impl AgentDns {
         let ip = *config.dns_addrs().first()?;
         let ip = if ip.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { ip };
         let address = SocketAddr::new(ip, config.ports.dns.filter(|port| *port != 0)?);
-        Some(Self { address, domain: parse_host_name(config.domain.as_str()).ok()? })
+        let zones = config.forward.zones.keys();
+        Some(Self {
+            forwarded_zones: zones.filter_map(|it| parse_host_name(it).ok()).collect(),
+            ..Self::new(address, &parse_host_name(config.domain.as_str()).ok()?)
+        })
     }
+
+    /// Returns the address of the first agent.
+    fn address(&self) -> SocketAddr {
+        self.addresses.first().copied().unwrap_or(lookup::LOCALHOST)
+    }
+
+    fn join_addresses(&self, separator: &str, format: impl Fn(&SocketAddr) -> String) -> String {
+        self.addresses.iter().map(format).collect::<Vec<_>>().join(separator)
+    }
+
+    fn has_in_domain(&self, name: &str) -> bool {
+        name.ends_with(&format!(".{}", self.domain))
+    }
+
+    /// Returns a name that every agent resolves to 10.0.0.1, even without access to the catalog.
+    fn probe_name(&self) -> String {
+        format!("0a000001.addr.{}", self.domain)
+    }
+
+    /// Returns the agent with the domain that a resolver must forward to it for `name`. If that is
+    /// unknown, it is the name's parent.
+    fn for_name(&self, name: &str) -> Self {
+        let domains = self.forwarded_zones.iter().chain([&self.domain]);
+        let enclosing = domains.filter(|it| format!(".{name}").ends_with(&format!(".{it}")));
+        let parent = name.split_once('.').map_or(name, |(_, parent)| parent);
+        Self::new(
+            self.address(),
+            enclosing.max_by_key(|it| it.len()).map_or(parent, String::as_str),
+        )
+    }
+}
+
+/// Parses the values of `-dns-addr`, or else that of the environment, and removes duplicates.
+fn parse_dns_addresses(flags: &[String]) -> Result<Vec<SocketAddr>, CliError> {
+    let from_environment = flags.is_empty().then(|| server::configured_dns_address(None)).flatten();
+    let mut addresses = Vec::new();
+    for text in flags.iter().chain(&from_environment) {
+        let address = server::resolve_address(text, server::DNS_PORT)?;
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    Ok(addresses)
 }
 
 /// Finds an agent that does not reveal its settings. If its `default` address is closed, tries port 53
@@ -153,8 +242,7 @@ pub(super) fn probe_for_agent(default: SocketAddr) -> SocketAddr {
     }
     let mut candidates = vec![SocketAddr::new(default.ip(), DNS_PORT)];
     if lookup::is_local_address(default) {
-        let text = read_libc_config_file("/etc/resolv.conf").unwrap_or_default();
-        let servers = ResolvConf::parse(&text).servers.into_iter();
+        let servers = ResolvConf::read().servers.into_iter();
         candidates.extend(servers.filter(|it| lookup::is_local_address(*it)));
     }
     candidates.into_iter().find(|it| lookup::is_agent(*it)).unwrap_or(default)

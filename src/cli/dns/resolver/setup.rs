@@ -1,6 +1,7 @@
 //! Generates the configuration that makes a resolver forward to the agent. Paths and unit names are
 //! Debian's.
 
+use std::net::SocketAddr;
 use std::process::Command;
 
 use clap::ValueEnum;
@@ -8,6 +9,7 @@ use clap::builder::PossibleValue;
 use lictor_base::model::config::forward::DNS_PORT;
 
 use crate::dns::resolver::AgentDns;
+use crate::dns::resolver::resolv_conf::SERVERS_MAX;
 
 /// The argument of `lictor resolver setup`.
 #[derive(Clone, Copy)]
@@ -40,8 +42,10 @@ impl ValueEnum for SetupTarget {
 }
 
 /// Returns the server block that makes the pods of a Kubernetes cluster resolve the agent's domain.
-pub(super) fn coredns_instructions(AgentDns { address, domain }: &AgentDns) -> String {
-    let warning = if address.ip().is_loopback() {
+pub(super) fn coredns_instructions(agent: &AgentDns) -> String {
+    let domain = &agent.domain;
+    let addresses = agent.join_addresses(" ", SocketAddr::to_string);
+    let warning = if agent.addresses.iter().any(|it| it.ip().is_loopback()) {
         "# Pods cannot reach this loopback address: name another with `-dns-addr`.\n"
     } else {
         ""
@@ -49,7 +53,7 @@ pub(super) fn coredns_instructions(AgentDns { address, domain }: &AgentDns) -> S
     format!(
         "# Add to the Corefile: kubectl -n kube-system edit configmap coredns\n\
          # Do not add `cache`: it keeps stopped instances in answers for at least 5 s.\n\
-         {warning}{domain}:53 {{\n    errors\n    forward . {address}\n}}"
+         {warning}{domain}:53 {{\n    errors\n    forward . {addresses}\n}}"
     )
 }
 
@@ -93,8 +97,8 @@ impl ResolverKind {
     /// Returns the port that `config` names for the agent's IP address, unless it also names the
     /// agent's current port.
     pub(super) fn find_stale_port(self, config: &str, agent: &AgentDns) -> Option<u16> {
-        let ip = agent.address.ip();
-        let port = agent.address.port();
+        let ip = agent.address().ip();
+        let port = agent.address().port();
         let prefix = match self {
             Self::SystemdResolved if ip.is_ipv6() => format!("[{ip}]:"),
             Self::SystemdResolved => format!("{ip}:"),
@@ -128,10 +132,7 @@ impl ResolverKind {
             Self::Bind => {
                 format!("{BIND_RECORD_LIMIT_REMEDY}\n{}", self.dnssec_exemption_instructions(agent))
             }
-            Self::Direct if agent.address.port() == DNS_PORT => RECURSORS_HINT.to_owned(),
-            Self::Direct => format!(
-                "# Start the agent with `-dns-port 53` first: this file cannot name a port.\n{RECURSORS_HINT}"
-            ),
+            Self::Direct => resolv_conf_hints(agent),
         };
         let mut lines = self.forwarding_config_lines(agent);
         if self == Self::Unbound && is_unbound_old() {
@@ -155,12 +156,15 @@ impl ResolverKind {
     }
 
     /// Returns the configuration lines that forward the domain, as shown in the manual.
-    pub(super) fn forwarding_config_lines(self, AgentDns { address, domain }: &AgentDns) -> String {
-        let ip = address.ip();
-        let port = address.port();
+    pub(super) fn forwarding_config_lines(self, agent: &AgentDns) -> String {
+        let domain = &agent.domain;
         match self {
-            Self::SystemdResolved => format!("[Resolve]\nDNS={address}\nDomains=~{domain}"),
-            Self::Dnsmasq => format!("server=/{domain}/{ip}#{port}"),
+            Self::SystemdResolved => {
+                let addresses = agent.join_addresses(" ", SocketAddr::to_string);
+                format!("[Resolve]\nDNS={addresses}\nDomains=~{domain}")
+            }
+            Self::Dnsmasq => agent
+                .join_addresses("\n", |it| format!("server=/{domain}/{}#{}", it.ip(), it.port())),
             // unbound 1.17 probes a server only if its timeout has reached 12 s, so a lower
             // `infra-cache-max-rtt` blocks the agent for 15 minutes. A short `infra-host-ttl` would
             // slow down every zone that has a dead name server.
@@ -175,17 +179,26 @@ impl ResolverKind {
 {}
 stub-zone:
     name: "{domain}"
-    stub-addr: {ip}@{port}"#,
-                unbound_local_zone_line(domain)
+{}"#,
+                unbound_local_zone_line(domain),
+                agent.join_addresses("\n", |it| format!(
+                    "    stub-addr: {}@{}",
+                    it.ip(),
+                    it.port()
+                ))
             ),
             Self::Bind => format!(
                 r#"zone "{domain}" {{
     type forward;
     forward only;
-    forwarders {{ {ip} port {port}; }};
-}};"#
+    forwarders {{ {} }};
+}};"#,
+                agent.join_addresses(" ", |it| format!("{} port {};", it.ip(), it.port()))
             ),
-            Self::Direct => format!("nameserver {ip}\nsearch service.{domain}"),
+            Self::Direct => {
+                let servers = agent.join_addresses("\n", |it| format!("nameserver {}", it.ip()));
+                format!("{servers}\nsearch service.{domain}")
+            }
         }
     }
 
@@ -238,6 +251,18 @@ stub-zone:
     }
 }
 
+fn resolv_conf_hints(agent: &AgentDns) -> String {
+    let mut hints = Vec::new();
+    if agent.addresses.iter().any(|it| it.port() != DNS_PORT) {
+        hints.push("# Start the agent with `-dns-port 53` first: this file cannot name a port.");
+    }
+    if agent.addresses.len() > SERVERS_MAX {
+        hints.push("# The C library uses only the first three servers.");
+    }
+    hints.push("# The agent needs `recursors` to answer for all other names.");
+    hints.join("\n")
+}
+
 /// Returns whether this machine has an unbound that would not start with the `infra-` lines.
 fn is_unbound_old() -> bool {
     let run = |program| Command::new(program).arg("-h").output();
@@ -264,8 +289,6 @@ fn unbound_local_zone_line(domain: &str) -> String {
 const RESOLVED_LINKS_HINT: &str = "\
 # Move other servers in a global `DNS=` to the settings of their links.
 # Set `Domains=~.` on the link with your usual DNS servers, or the agent also receives all other names.";
-
-const RECURSORS_HINT: &str = "# The agent needs `recursors` to answer for all other names.";
 
 /// BIND's default for `max-records-per-type`. It answers SERVFAIL for a larger set.
 pub(crate) const BIND_RECORDS_MAX: usize = 100;

@@ -10,7 +10,7 @@ use super::setup::ResolverKind;
 
 #[test]
 fn manual_matches_setup_output() {
-    let agent = AgentDns { address: "127.0.0.1:8600".parse().unwrap(), domain: "consul".into() };
+    let agent = AgentDns::new("127.0.0.1:8600".parse().unwrap(), "consul");
     for kind in ResolverKind::value_variants() {
         let quote = format!("```conf\n{}\n", kind.forwarding_config_lines(&agent));
         assert!(include_str!("../../../manual/resolvers.md").contains(&quote), "{quote}");
@@ -19,7 +19,7 @@ fn manual_matches_setup_output() {
 
 #[test]
 fn port_of_an_earlier_setup_is_stale() {
-    let at = |address: &str| AgentDns { address: address.parse().unwrap(), domain: "lab".into() };
+    let at = |address: &str| AgentDns::new(address.parse().unwrap(), "lab");
     for kind in ResolverKind::value_variants().iter().filter(|it| **it != ResolverKind::Direct) {
         for ip in ["127.0.0.1", "[::1]"] {
             let before = at(&format!("{ip}:8600"));
@@ -53,6 +53,20 @@ fn nsswitch_search_stops_at_dns_or_return_action() {
             Some(&"dns"),
             "{text}"
         );
+    }
+}
+
+#[test]
+fn short_name_is_completed_as_by_the_c_library() {
+    for (text, name, expected) in [
+        ("", "web", "web"),
+        ("search Service.Consul. lan\r\n", "web", "web.service.consul web.lan web"),
+        ("search consul", "web.service", "web.service web.service.consul"),
+        ("search consul\noptions edns0 ndots:2", "web.service", "web.service.consul web.service"),
+        ("search a b\ndomain\tc\n# search d\n search e", "web", "web.c web"),
+        ("search .", "web", "web"),
+    ] {
+        assert_eq!(ResolvConf::parse(text).candidates(name).join(" "), expected, "{text}");
     }
 }
 

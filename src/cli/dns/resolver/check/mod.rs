@@ -1,6 +1,10 @@
 //! Implements `lictor resolver check`, which tests each step of name resolution and prints a fix
 //! for the first broken one.
 
+mod hop;
+
+mod subject;
+
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 
@@ -8,6 +12,8 @@ use hickory_proto::op::ResponseCode;
 use lictor_base::model::config::forward::DNS_PORT;
 use lictor_base::util::terminal::quote_for_shell;
 
+use self::hop::{HopState, ResolutionHop};
+use self::subject::TracedName;
 use crate::dns::resolver::docker::DockerEngine;
 use crate::dns::resolver::lookup::{
     self, AddressLookupResult, LOCALHOST, OutsideProbe, RESOLVED_STUB, is_local_address,
@@ -20,119 +26,86 @@ use crate::error::CliError;
 use crate::output::{Output, table};
 
 pub(super) fn run(
-    agent: &AgentDns,
+    mut agent: AgentDns,
     name: Option<&str>,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    let domain = &agent.domain;
-    let trace = match name {
-        None => ResolutionTrace::with_default_name(agent, output),
-        Some(name) if name.ends_with(&format!(".{domain}")) => {
-            ResolutionTrace::new(agent, name.to_owned())
-        }
-        Some(name) => {
-            return Err(CliError::with_hint(
-                format!("`{name}` is not in the domain `{domain}`"),
-                format!("give a full name such as web.service.{domain}, or another `-domain`"),
-            ));
-        }
+    let conf = ResolvConf::read();
+    let substitute = subject::find_substitute_for(&agent, &conf);
+    if let Some(server) = substitute {
+        agent.addresses = vec![server];
+    }
+    let TracedName { given, qualified, search } = match name {
+        Some(name) => TracedName::expand(name, &agent, &conf)?,
+        None => TracedName::exact(select_default_name(&agent, output)),
     };
-    let hops = trace.check_resolution_steps();
+    let trace = ResolutionTrace {
+        expected: lookup::query_addresses(agent.address(), &qualified),
+        is_agent_behind_resolver: substitute.is_some_and(|it| !lookup::is_agent(it)),
+        agent: &agent,
+        conf,
+        given_name: given,
+        name: qualified,
+        outside: OutsideProbe::new(),
+    };
+    let hops = trace.check_resolution_steps(search);
     let rows: Vec<_> = hops.iter().map(ResolutionHop::to_row).collect();
     output.print_text(&table::render_rows(&rows))?;
+    let name = &trace.given_name;
     for hop in &hops {
         if let HopState::Broken { remedy } = &hop.state {
             output.print_text(&format!("\n{remedy}\n"))?;
-            return Err(CliError::Message(format!("{} ends at {}", trace.name, hop.name)));
+            return Err(CliError::Message(format!("{name} ends at {}", hop.name)));
         }
     }
-    output.print_text(&format!("\n{} reaches the agent", trace.name))
+    // Another resolver may get the same answer for an external name without the agent.
+    let result = if agent.has_in_domain(&trace.name) {
+        "reaches the agent"
+    } else {
+        "gets the agent's answer"
+    };
+    output.print_text(&format!("\n{name} {result}"))
 }
 
-/// The result of checking one step of name resolution, printed as a line of the report.
-struct ResolutionHop {
-    name: &'static str,
-    text: String,
-    state: HopState,
-}
-
-enum HopState {
-    Passed,
-    /// This resolution step has a problem that does not break the lookup.
-    Warning,
-    /// This step fails, but so does a step closer to the agent, which is the one to fix first.
-    Blocked,
-    Broken {
-        remedy: String,
-    },
-}
-
-impl ResolutionHop {
-    fn passed(name: &'static str, text: String) -> Self {
-        Self { name, text, state: HopState::Passed }
+/// Returns `consul.service.DOMAIN`. If the agent has no address for it, as when ACLs hide the service,
+/// returns a name that resolves without the catalog.
+fn select_default_name(agent: &AgentDns, output: &mut Output) -> String {
+    let name = format!("consul.service.{}", agent.domain);
+    let found = lookup::query_addresses(agent.address(), &name);
+    if found.is_found() || !found.is_conclusive_answer() {
+        return name;
     }
-
-    fn warning(name: &'static str, text: String) -> Self {
-        Self { name, text, state: HopState::Warning }
-    }
-
-    fn broken(name: &'static str, text: String, remedy: String) -> Self {
-        Self { name, text, state: HopState::Broken { remedy } }
-    }
-
-    fn is_broken(&self) -> bool {
-        matches!(self.state, HopState::Broken { .. })
-    }
-
-    fn to_row(&self) -> Vec<String> {
-        let label = match self.state {
-            HopState::Passed => "ok",
-            HopState::Warning => "warn",
-            HopState::Blocked => "fails",
-            HopState::Broken { .. } => "WRONG",
-        };
-        table::row(&[label, self.name, &self.text])
-    }
+    output.print_diagnostic(&format!(
+        "warning: the agent does not show {name}; check the name of a service too"
+    ));
+    agent.probe_name()
 }
 
 /// The name that `lictor resolver check` looks up, and the agent's own answer for it. Each
 /// resolution step is expected to return that answer.
 struct ResolutionTrace<'a> {
     agent: &'a AgentDns,
+    /// Whether the address of `agent` is that of a resolver, which forwards to an unknown agent.
+    is_agent_behind_resolver: bool,
+    conf: ResolvConf,
+    /// The name that is passed to the C library, which may be a short one.
+    given_name: String,
     name: String,
     expected: AddressLookupResult,
     outside: OutsideProbe,
 }
 
-impl<'a> ResolutionTrace<'a> {
-    fn new(agent: &'a AgentDns, name: String) -> Self {
-        let expected = lookup::query_addresses(agent.address, &name);
-        Self { agent, name, expected, outside: OutsideProbe::new() }
-    }
-
-    /// Creates the trace for `consul.service.DOMAIN`. If the agent returns no address for it, as
-    /// when ACLs hide the service, uses `0a000001.addr.DOMAIN`, which resolves to 10.0.0.1 without
-    /// catalog access.
-    fn with_default_name(agent: &'a AgentDns, output: &mut Output) -> Self {
-        let trace = Self::new(agent, format!("consul.service.{}", agent.domain));
-        if trace.expected.is_found() || !trace.expected.is_conclusive_answer() {
-            return trace;
-        }
-        output.print_diagnostic(&format!(
-            "warning: the agent does not show {}; check the name of a service too",
-            trace.name
-        ));
-        Self::new(agent, format!("0a000001.addr.{}", agent.domain))
-    }
-
-    fn check_resolution_steps(&self) -> Vec<ResolutionHop> {
+impl ResolutionTrace<'_> {
+    fn check_resolution_steps(&self, search: Option<ResolutionHop>) -> Vec<ResolutionHop> {
         let agent = self.check_agent();
+        let mut hops = Vec::from_iter(search);
         if agent.is_broken() {
             // Without the agent's answer, there is nothing to compare the other resolution steps
             // with.
-            return vec![agent];
+            hops.push(agent);
+            return hops;
         }
-        let mut hops = self.check_nsswitch();
+        hops.extend(self.check_nsswitch());
         hops.insert(0, self.check_getent(&hops));
         hops.push(agent);
         hops.extend(self.check_docker());
@@ -170,7 +143,7 @@ impl<'a> ResolutionTrace<'a> {
     }
 
     fn check_getent(&self, later: &[ResolutionHop]) -> ResolutionHop {
-        let found = lookup::lookup_with_getent(None, &self.name);
+        let found = lookup::lookup_with_getent(None, &self.given_name);
         let state = if let AddressLookupResult::Failed(kind) = found {
             return ResolutionHop::warning("getent", format!("cannot be run: {kind}"));
         } else if self.matches_agent_answer(&found) {
@@ -195,7 +168,7 @@ impl<'a> ResolutionTrace<'a> {
                 // Look up `localhost` to test whether the `resolve` source works. That succeeds only if
                 // its NSS module is installed and systemd-resolved is running.
                 "resolve" if lookup::lookup_with_getent(Some(source), "localhost").is_found() => {
-                    let found = lookup::lookup_with_getent(Some(source), &self.name);
+                    let found = lookup::lookup_with_getent(Some(source), &self.given_name);
                     let other_names = self.check_other_names(&[RESOLVED_STUB]).into_iter();
                     Some(other_names.chain([self.check_resolver(RESOLVED_STUB, &found)]).collect())
                 }
@@ -212,8 +185,8 @@ impl<'a> ResolutionTrace<'a> {
     }
 
     fn check_etc_hosts(&self) -> Option<ResolutionHop> {
-        let found = lookup::lookup_with_getent(Some("files"), &self.name);
-        let remedy = format!("# Remove `{}` from /etc/hosts.", self.name);
+        let found = lookup::lookup_with_getent(Some("files"), &self.given_name);
+        let remedy = format!("# Remove `{}` from /etc/hosts.", self.given_name);
         found.is_found().then(|| {
             ResolutionHop::broken("/etc/hosts", format!("{found} before DNS is queried"), remedy)
         })
@@ -221,14 +194,15 @@ impl<'a> ResolutionTrace<'a> {
 
     /// Checks resolv.conf, and the name server whose answer the C library would use.
     fn check_resolv_conf(&self) -> Vec<ResolutionHop> {
-        let text = read_libc_config_file("/etc/resolv.conf");
-        let ResolvConf { servers, skipped: unused, mut warnings } =
-            ResolvConf::parse(text.as_deref().unwrap_or_default());
-        warnings.extend(text.err().map(|error| error.to_string()));
+        let ResolvConf { servers, skipped: unused, warnings, .. } = &self.conf;
+        let mut warnings = warnings.clone();
         let mut answers: Vec<_> = servers
             .iter()
             .map(|&server| (server, lookup::query_addresses(server, &self.name)))
             .collect();
+        if let Some(hop) = self.check_rotation(&answers) {
+            return vec![hop];
+        }
         let used = answers.iter().position(|(_, found)| found.is_conclusive_answer()).unwrap_or(0);
         let (server, found) = answers.remove(used);
         let (working, failing): (Vec<_>, Vec<_>) =
@@ -242,8 +216,8 @@ impl<'a> ResolutionTrace<'a> {
             warnings.into_iter().map(|text| ResolutionHop::warning("resolv.conf", text)).collect();
 
         let text = format!("leads to {}", server.ip());
-        let direct = Some(self.agent.address).filter(|address| address.port() == DNS_PORT);
-        let unlisted = unused.into_iter().chain([RESOLVED_STUB, LOCALHOST]).chain(direct);
+        let direct = Some(self.agent.address()).filter(|address| address.port() == DNS_PORT);
+        let unlisted = unused.iter().copied().chain([RESOLVED_STUB, LOCALHOST]).chain(direct);
         let unlisted = unlisted.filter(|other| !servers.contains(other));
         let mut others = working.into_iter().map(|(other, _)| other).chain(unlisted);
         if !self.matches_agent_answer(&found)
@@ -265,16 +239,45 @@ impl<'a> ResolutionTrace<'a> {
             return hops;
         }
         hops.push(ResolutionHop::passed("resolv.conf", text));
-        hops.extend(self.check_other_names(&servers));
-        hops.extend((server != self.agent.address).then(|| self.check_resolver(server, &found)));
+        hops.extend(self.check_other_names(servers));
+        hops.extend((server != self.agent.address()).then(|| self.check_resolver(server, &found)));
         hops
+    }
+
+    /// Fails if `options rotate` spreads the lookups over servers that disagree. The C library skips a
+    /// server that returns an error, but accepts a denial.
+    fn check_rotation(
+        &self,
+        answers: &[(SocketAddr, AddressLookupResult)],
+    ) -> Option<ResolutionHop> {
+        if !self.conf.rotates {
+            return None;
+        }
+        let conclusive = answers.iter().filter(|(_, found)| found.is_conclusive_answer());
+        let (working, wrong): (Vec<_>, Vec<_>) =
+            conclusive.partition(|(_, found)| self.matches_agent_answer(found));
+        let (server, found) = wrong.first().filter(|_| !working.is_empty())?;
+        let text = format!("`options rotate` also sends lookups to {}, which {found}", server.ip());
+        let lines: Vec<_> =
+            working.iter().map(|(it, _)| format!("nameserver {}", it.ip())).collect();
+        let remedy = format!(
+            "# Replace the `nameserver` lines of /etc/resolv.conf:\n{}\n\
+             # Or list these servers first, and remove `rotate` from the `options` line.\n\
+             # If a program writes that file, change its settings instead.",
+            lines.join("\n")
+        );
+        Some(ResolutionHop::broken("resolv.conf", text, remedy))
     }
 
     /// Warns if the machine depends on the agent for names outside its domain, and gets none.
     fn check_other_names(&self, servers: &[SocketAddr]) -> Option<ResolutionHop> {
         let warning = |text: &str| ResolutionHop::warning("other names", text.to_owned());
-        if !servers.iter().all(|it| *it == self.agent.address || self.outside.is_agent(*it)) {
-            let mut all = servers.iter().chain([&self.agent.address]);
+        let agent = self.agent.address();
+        let is_agent = |it: &SocketAddr| {
+            (*it == agent && !self.is_agent_behind_resolver) || self.outside.is_agent(*it)
+        };
+        if !servers.iter().all(is_agent) {
+            let mut all = servers.iter().chain([&agent]);
             return all.all(|it| self.outside.is_refused_by(*it)).then(|| warning(
                 "are refused; give the resolver another upstream server, or the agent `recursors`",
             ));
@@ -303,6 +306,7 @@ impl<'a> ResolutionTrace<'a> {
             );
             return ResolutionHop::broken("resolver", text, remedy);
         }
+        let route = &self.agent.for_name(&self.name);
         let kind = lookup::identify_resolver_software(server);
         let name = kind.map_or("resolver", ResolverKind::program_name);
         let is_working = self.matches_agent_answer(found);
@@ -312,15 +316,15 @@ impl<'a> ResolutionTrace<'a> {
             _ => String::new(),
         };
         if let Some(kind) = kind
-            && let Some(port) = kind.find_stale_port(&config, self.agent)
+            && let Some(port) = kind.find_stale_port(&config, route)
         {
-            let current = self.agent.address.port();
+            let current = self.agent.address().port();
             let text = format!("{text}: it forwards to port {port}, but the agent has {current}");
             // The answer may come from the cache, or from another agent.
             if is_working {
                 return ResolutionHop::warning(name, text);
             }
-            return ResolutionHop::broken(name, text, kind.setup_instructions(self.agent));
+            return ResolutionHop::broken(name, text, kind.setup_instructions(route));
         }
         if kind.is_none_or(|kind| matches!(kind, ResolverKind::Bind))
             && self.exceeds_record_limit(server)
@@ -345,7 +349,7 @@ impl<'a> ResolutionTrace<'a> {
         }
         // If the agent listens only on loopback, a resolver on another machine cannot forward
         // queries to it.
-        let can_forward = !self.agent.address.ip().is_loopback() || is_local;
+        let can_forward = !self.agent.address().ip().is_loopback() || is_local;
         let kind = match kind {
             Some(kind) if can_forward => kind,
             _ => return ResolutionHop::broken(name, text, GENERIC_REMEDY.to_owned()),
@@ -354,11 +358,11 @@ impl<'a> ResolutionTrace<'a> {
             return ResolutionHop::broken(
                 name,
                 format!("{text}: DNSSEC validation fails"),
-                kind.dnssec_exemption_instructions(self.agent),
+                kind.dnssec_exemption_instructions(route),
             );
         }
         if *found == AddressLookupResult::Empty(ResponseCode::NoError)
-            && let Some(remedy) = kind.rebinding_exemption_instructions(self.agent)
+            && let Some(remedy) = kind.rebinding_exemption_instructions(route)
         {
             return ResolutionHop::broken(
                 name,
@@ -366,24 +370,30 @@ impl<'a> ResolutionTrace<'a> {
                 remedy,
             );
         }
-        ResolutionHop::broken(name, text, kind.repair_instructions(&config, self.agent))
+        ResolutionHop::broken(name, text, kind.repair_instructions(&config, route))
     }
 
     /// Returns whether a resolver that reaches the agent fails because of the number of records.
     fn exceeds_record_limit(&self, server: SocketAddr) -> bool {
         let is_refused = |rtype| {
-            BIND_RECORDS_MAX < lookup::count_records(self.agent.address, &self.name, rtype)
+            BIND_RECORDS_MAX < lookup::count_records(self.agent.address(), &self.name, rtype)
                 && lookup::count_records(server, &self.name, rtype) == 0
         };
         ["A", "AAAA", "SRV"].into_iter().any(is_refused) && self.reaches_agent(server)
     }
 
     fn reaches_agent(&self, server: SocketAddr) -> bool {
-        lookup::query_addresses(server, &format!("0a000001.addr.{}", self.agent.domain)).is_found()
+        lookup::query_addresses(server, &self.agent.probe_name()).is_found()
     }
 
     fn check_agent(&self) -> ResolutionHop {
-        let text = format!("{} {}", self.agent.address, self.expected);
+        let address = self.agent.address();
+        let text = if self.is_agent_behind_resolver {
+            format!("is behind {}, which {}", address.ip(), self.expected)
+        } else {
+            format!("{address} {}", self.expected)
+        };
+        let explain = format!("`lictor dig -explain {}`", quote_for_shell(&self.name));
         let remedy = match self.expected {
             AddressLookupResult::Found(_) => return ResolutionHop::passed("agent", text),
             AddressLookupResult::Alias(_) => {
@@ -392,14 +402,21 @@ impl<'a> ResolutionTrace<'a> {
                     format!("{text}; set `recursors` unless the resolver follows it"),
                 );
             }
+            // The agent may still be waiting for a server when the query times out.
+            _ if !self.agent.has_in_domain(&self.name) && self.reaches_agent(address) => format!(
+                "# This name is not in the catalog. {explain} shows the agent's source for it,\n\
+                 # and `lictor status` names the forwarded zones and recursors that fail."
+            ),
             AddressLookupResult::Failed(_) => {
                 "# Start the agent, or give its address with `-dns-addr`.".to_owned()
             }
             AddressLookupResult::Empty(ResponseCode::Refused) => REFUSED_REMEDY.to_owned(),
+            AddressLookupResult::Empty(ResponseCode::NXDomain) if !self.reaches_agent(address) => {
+                OTHER_DOMAIN_REMEDY.to_owned()
+            }
             AddressLookupResult::Empty(_) => format!(
-                "# `lictor dig -explain {}` says why. A new service file needs `lictor reload`.\n\
-                 # With ACLs, the token in `acl.tokens.dns` has to read the service and its nodes.",
-                quote_for_shell(&self.name)
+                "# {explain} says why. A new service file needs `lictor reload`.\n\
+                 # With ACLs, the token in `acl.tokens.dns` has to read the service and its nodes."
             ),
         };
         ResolutionHop::broken("agent", text, remedy)
@@ -422,7 +439,7 @@ impl<'a> ResolutionTrace<'a> {
         let mut tries_left = REPEAT_ANSWERS_MAX;
         while found.is_disjoint(&seen) && 0 < tries_left {
             let AddressLookupResult::Found(addresses) =
-                lookup::query_addresses(self.agent.address, &self.name)
+                lookup::query_addresses(self.agent.address(), &self.name)
             else {
                 break;
             };
@@ -441,7 +458,7 @@ const REPEAT_ANSWERS_MAX: usize = 500;
 const LIBC_REMEDY: &str = "\
 # DNS has the answer, but the C library does not pass it on. The usual causes:
 # - nscd has cached an old answer: run `nscd -i hosts`.
-# - Another source in nsswitch.conf answers first, or `options rotate` in resolv.conf picks another server.
+# - Another source in nsswitch.conf answers first.
 # - The name has only IPv6 addresses and this machine has none, or the same for IPv4.";
 
 const GENERIC_REMEDY: &str = "\
@@ -459,6 +476,8 @@ const RECURSION_REMEDY: &str = "\
 # For unbound, check `access-control` and `local-zone`.";
 
 const DOCKER_REMEDY: &str = "# Run as root: lictor resolver setup docker | sh";
+
+const OTHER_DOMAIN_REMEDY: &str = "# The agent has another domain: give it with `-domain`.";
 
 const REFUSED_REMEDY: &str = "\
 # If the agent has another domain, give it with `-domain`.
