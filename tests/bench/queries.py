@@ -33,16 +33,25 @@ QUERIES_PER_SECOND, CHANGES_PER_SECOND = 2_000, 100
 MANY_SERVICES, MANY_INSTANCES, MANY_NODES = 10_000, 3, 1_000
 ABSENT_NAMES = 5_000
 TIMEOUT_SECONDS = 1
+FORWARDED_ZONES = 1_000
+
+# A title, a pattern for the names, whether the names are repeated, and the expected response code.
+CostRow = tuple[str, str, bool, str]
+FORWARDED_ROWS = [("forwarded new name", "new-{}.site.example", False, "NOERROR"),
+                  ("forwarded cached name", "cached-{}.site.example", True, "NOERROR")]
+CATALOG_ROWS = [("service", "web.service.consul", True, "NOERROR"),
+                ("new absent service", "absent-{}.service.consul", False, "NXDOMAIN")]
 
 
 def start_agents(place: Place, options: argparse.Namespace, *settings: str) -> dict[str, Agent]:
-    agents = {}
-    for number, (name, binary) in enumerate([("lictor", options.lictor), ("Consul", options.consul)], 1):
-        if binary:
-            agent = place.agent(binary, number, SERVER.format(1), *settings)
-            agent.under = ON_SERVER_CORE
-            agents[name] = agent.start().ready()
-    return agents
+    programs = enumerate([("lictor", options.lictor), ("Consul", options.consul)], 1)
+    return {name: start_agent(place, binary, number, *settings) for number, (name, binary) in programs if binary}
+
+
+def start_agent(place: Place, binary: str, number: int, *settings: str) -> Agent:
+    agent = place.agent(binary, number, SERVER.format(1), *settings)
+    agent.under = ON_SERVER_CORE
+    return agent.start().ready()
 
 
 def run_dnsperf(server: str, names: list[str], *flags: str, types: str = "A", codes: str = "NOERROR") -> str:
@@ -82,17 +91,40 @@ def resolver(place: Place, options: argparse.Namespace) -> dict[str, list[Rows]]
         os.sched_setaffinity(process.pid, {0})
         servers["unbound"] = f"{address(3)}:5300", process
         until(lambda: short(servers["unbound"][0], "ns.site.example"), "an answer from unbound")
-    rounds = {name: [] for name in servers}
+    return measure_costs(servers, options, FORWARDED_ROWS)
+
+
+def forward_zones(place: Place, options: argparse.Namespace) -> dict[str, list[Rows]]:
+    upstream = f'["{address(9)}:5300"]'
+    apexes = ["site.example", *(f"zone-{n}.example" for n in range(1, FORWARDED_ZONES))]
+    zones = " ".join(f'"{apex}" = {upstream}' for apex in apexes)
+    common = f'recursors = {upstream} service {{ name = "web" address = "192.0.2.80" }}'
+    variants = [("baseline", options.baseline, ""), ("lictor", options.lictor, ""),
+                (f"{FORWARDED_ZONES:,} zones", options.lictor, f"dns_config {{ forward_zones {{ {zones} }} }}")]
+    agents = {name: start_agent(place, binary, number, common, setting)
+              for number, (name, binary, setting) in enumerate(variants, 1)}
+    start_knot(place, agents["lictor"], "example", "* A 192.0.2.1\n")
+    servers = {name: (agent.dns, agent.process) for name, agent in agents.items()}
+    for server, _ in servers.values():
+        until(lambda server=server: short(server, "www.site.example") and short(server, "web.service.consul"), server)
+    return measure_costs(servers, options, FORWARDED_ROWS + CATALOG_ROWS)
+
+
+def measure_costs(servers: dict[str, tuple[str, subprocess.Popen[bytes]]], options: argparse.Namespace,
+                  rows: list[CostRow]) -> dict[str, list[Rows]]:
+    rounds: dict[str, list[Rows]] = {name: [] for name in servers}
     for number in range(options.rounds):
-        for kind, count in [("new", int(NEW_NAMES_PER_SECOND_MAX * options.seconds)), ("cached", CACHED_NAMES)]:
-            names = [f"{kind}-{number}-{n}.site.example" for n in range(count)]
+        for title, pattern, is_repeated, code in rows:
+            count = CACHED_NAMES if is_repeated else int(NEW_NAMES_PER_SECOND_MAX * options.seconds)
+            names = [pattern.format(f"{number}-{n}") for n in range(count)]
             for name, (server, process) in servers.items():
-                if kind == "cached":
-                    run_dnsperf(server, names, "-n1")
+                if is_repeated:
+                    run_dnsperf(server, names, "-n1", codes=code)
                 before = cpu_seconds(process)
-                output = run_dnsperf(server, names, f"-l{options.seconds}", "-c4", *(["-n1"] if kind == "new" else []))
+                flags = [] if is_repeated else ["-n1"]
+                output = run_dnsperf(server, names, f"-l{options.seconds}", "-c4", *flags, codes=code)
                 cost = (cpu_seconds(process) - before) / count_completed(output)
-                rounds[name].append({f"CPU time per forwarded {kind} name (µs)": cost * 1e6})
+                rounds[name].append({f"CPU time per {title} (µs)": cost * 1e6})
     return rounds
 
 
@@ -168,9 +200,10 @@ def measure_latency(agent: Agent, seconds: float) -> Rows:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parts = {"resolver": resolver, "many-names": many_names, "latency": latency}
+    parts = {"resolver": resolver, "forward-zones": forward_zones, "many-names": many_names, "latency": latency}
     parser.add_argument("part", choices=parts)
     parser.add_argument("--lictor", metavar="PATH", required=True)
+    parser.add_argument("--baseline", metavar="PATH", help="another build of lictor, for forward-zones")
     parser.add_argument("--consul", metavar="PATH")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=2, help="time of one measurement")

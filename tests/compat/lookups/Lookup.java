@@ -1,14 +1,18 @@
 import java.net.InetAddress;
 import java.net.UnknownHostException;
 
-/** Prints a line for each name: the name, and its addresses, `none` or `error`. */
+/**
+ * Prints a line for each name: the name, and its addresses, `none` or `error`.
+ * For an IPv4 address, the result is its reverse name.
+ */
 final class Lookup {
     public static void main(String[] names) {
         for (String name : names) {
             StringBuilder line = new StringBuilder(name);
             try {
                 for (InetAddress address : InetAddress.getAllByName(name)) {
-                    line.append(' ').append(address.getHostAddress());
+                    String text = address.getHostAddress();
+                    line.append(' ').append(text.equals(name) ? address.getCanonicalHostName() : text);
                 }
             } catch (UnknownHostException exception) {
                 // Only the message, which is that of EAI_NONAME, distinguishes NXDOMAIN from a failure.

@@ -13,9 +13,9 @@ SOURCES = Path(__file__).resolve().parent
 
 
 class Clients:
-    def __init__(self, test):
+    def __init__(self, test, search="."):
         """Compiles the clients into the test's directory. Warnings are errors."""
-        self.test, self.directory = test, test.folder
+        self.test, self.directory, self.search = test, test.folder, search
         c_flags = ["-Wall", "-Wextra", "-Werror", SOURCES / "lookup.c", "-o"]
         go = SOURCES / "lookup.go"
         for command in (
@@ -46,7 +46,8 @@ class Clients:
 
     def run(self, resolver, *command):
         """Runs a program with a resolv.conf of its own."""
-        conf = self.test.write(f"{resolver}/resolv.conf", f"nameserver {resolver}\noptions timeout:30\n")
+        lines = f"nameserver {resolver}\nsearch {self.search}\noptions timeout:30\n"
+        conf = self.test.write(f"{resolver}/resolv.conf", lines)
         script = 'mount --bind "$0" /etc/resolv.conf; mount --bind nsswitch.conf /etc/nsswitch.conf; exec "$@"'
         command = ["unshare", "--mount", "sh", "-ec", script, conf, *command]
         output = subprocess.check_output(command, cwd=self.directory, env={**os.environ, "LC_ALL": "C"}, text=True)

@@ -1,5 +1,6 @@
 // Prints a line for each name: the name, and its addresses, `none` or `error`.
 // For a name that starts with an underscore, these are the addresses of its SRV targets.
+// For an IP address, the result is its reverse name.
 package main
 
 import (
@@ -27,6 +28,9 @@ func main() {
 }
 
 func lookUp(ctx context.Context, name string) ([]string, error) {
+	if net.ParseIP(name) != nil {
+		return resolver.LookupAddr(ctx, name)
+	}
 	if !strings.HasPrefix(name, "_") {
 		return resolver.LookupHost(ctx, name)
 	}

@@ -6,17 +6,13 @@ use crate::program::require_program;
 
 #[test]
 fn every_client_resolves_every_service_shape() {
-    let programs = [
-        ("dnsmasq", "dnsmasq-base"),
-        ("gcc", "gcc"),
-        ("musl-gcc", "musl-tools"),
-        ("go", "golang-go"),
-        ("node", "nodejs"),
-        ("javac", "default-jdk-headless"),
-        ("haproxy", "haproxy"),
-        ("nginx", "nginx-light"),
-    ];
-    run_python_tests("test_matrix.py", &programs);
+    let proxies = [("dnsmasq", "dnsmasq-base"), ("haproxy", "haproxy"), ("nginx", "nginx-light")];
+    run_python_tests("test_matrix.py", &[&CLIENT_PROGRAMS[..], &proxies].concat());
+}
+
+#[test]
+fn agent_is_the_only_resolver_beside_an_office_and_podman() {
+    run_python_tests("test_only_resolver.py", &CLIENT_PROGRAMS);
 }
 
 #[test]
@@ -37,3 +33,12 @@ fn run_python_tests(file: &str, programs: &[(&str, &str)]) {
     }
     run_python_with("/usr/bin/python3".into(), "tests/compat/lookups", &[file]);
 }
+
+/// The programs that build and run the clients of `clients.py`, with their packages.
+const CLIENT_PROGRAMS: [(&str, &str); 5] = [
+    ("gcc", "gcc"),
+    ("musl-gcc", "musl-tools"),
+    ("go", "golang-go"),
+    ("node", "nodejs"),
+    ("javac", "default-jdk-headless"),
+];

@@ -73,14 +73,15 @@ class Topology(Place):
             agent.ready()
         until(lambda: query(self.client.ip, "m2.node.dc2.consul", "A").answer, "the other datacenter")
 
-    def start_bind(self, zones):
+    def start_bind(self, zones, options=""):
         ip = next(self.free_addresses)
         # BIND listens only on addresses that an interface has.
         isolation.run(f"ip address add {ip}/32 dev lo")
         conf = self.write(f"{ip}/named.conf", f"""
             options {{
-                directory "{self.folder}/{ip}"; pid-file none; session-keyfile none;
+                directory "{self.folder}/{ip}"; pid-file "named.pid"; session-keyfile none;
                 listen-on {{ {ip}; }}; listen-on-v6 {{ none; }}; dnssec-validation no; tcp-clients 200;
+                {options}
             }};
             controls {{ }};
             {zones}
