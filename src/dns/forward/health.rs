@@ -96,6 +96,12 @@ impl RecursorHealth {
         }
     }
 
+    /// Records that both a client query and the liveness probe have failed. A silent probe is then a
+    /// failure, even if the server has answered clients beside silent probes before.
+    pub(in crate::forward) fn record_outage(&mut self) {
+        self.expected = self.expected.max(ProbeOutcome::Error);
+    }
+
     pub(in crate::forward) fn record_lost_query(&mut self, name: &Name, now: Now) {
         self.lost_names.retain(|(_, lost_at)| now.since(*lost_at) < LOSS_LIFETIME);
         if self.lost_names.is_empty() {
@@ -239,6 +245,7 @@ mod tests {
             ("error client-answer silent silent", true),
             ("error client-answer silent silent error", false),
             ("silent silent client-answer silent silent", false),
+            ("silent client-answer outage silent silent", true),
         ] {
             let mut health = RecursorHealth::new();
             for event in events.split(' ') {
@@ -247,6 +254,7 @@ mod tests {
                     "error" => health.record_probe(ProbeOutcome::Error),
                     "resolved" => health.record_probe(ProbeOutcome::Resolved),
                     "client-answer" => health.record_answer(),
+                    "outage" => health.record_outage(),
                     "client-error" => health.record_error_reply(),
                     _ => unreachable!("{event}"),
                 }

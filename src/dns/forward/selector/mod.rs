@@ -206,6 +206,7 @@ impl RecursorSelector {
             let period = Backoff::new(LAME_PERIOD_MIN, LAME_PERIOD_MAX).peek(recursor.failures);
             recursor.failures = recursor.failures.saturating_add(1);
             recursor.lame_until = now.after(period);
+            recursor.health.record_outage();
         });
     }
 
