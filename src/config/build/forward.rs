@@ -106,14 +106,15 @@ fn parse_forwarded_apex(
     }
     // These would be valid labels, but are the notations of other resolvers, and would match nothing.
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./".contains(it);
-    let is_network = text.split('/').next().is_some_and(|it| it.parse::<IpAddr>().is_ok());
+    let is_network = text.split('/').next().is_some_and(|it| it.parse::<IpAddr>().is_ok())
+        || text.chars().all(|it| it.is_ascii_digit() || it == '.');
     if is_network {
         return refuse(
             "it is not a domain name",
             "write the reverse zone of 10.0.9.0/24 as `9.0.10.in-addr.arpa`",
         );
     }
-    if !text.chars().all(is_plain) || text.starts_with(['.', '/']) {
+    if !text.chars().all(is_plain) || text.starts_with(['.', '/']) || text.ends_with('/') {
         return refuse(
             "it is not a domain name",
             "write a name such as `corp.example`, in ASCII; it includes all names below it",
@@ -169,6 +170,10 @@ impl ServerList<'_> {
             };
             // Consul accepts several space-separated recursors in one string.
             for word in text.split_whitespace() {
+                if word.parse::<Ipv6Addr>().is_ok_and(|it| it.is_unicast_link_local()) {
+                    let text = format!("{noun} `{word}` needs its interface, as in `{word}%eth0`");
+                    diagnostics.warn(&item.location, text);
+                }
                 match parse_recursor(word) {
                     Ok(recursor) if !found.contains(&recursor) => found.push(recursor),
                     Ok(_) => {}

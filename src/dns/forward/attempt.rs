@@ -75,7 +75,7 @@ impl Attempt<'_> {
     }
 
     /// Returns the answer to use in place of one that the server gave in `form`. That is the same
-    /// answer, unless it is a denial that the letter case may have caused.
+    /// answer, unless it is a denial that the letter case or EDNS may have caused.
     pub(in crate::forward) async fn confirm_denial(
         self,
         answer: UpstreamAnswer,
@@ -89,7 +89,8 @@ impl Attempt<'_> {
         if form != QueryForm::Full || !is_denial || self.has_resolved_mixed_case() {
             return answer;
         }
-        match Box::pin(self.exchange(QueryForm::Lowercase)).await {
+        let simpler = form.for_retry(None, self.query.dnssec_ok).unwrap_or(form);
+        match Box::pin(self.exchange(simpler)).await {
             Ok(ReplyVerdict::Answer(confirmed)) => confirmed,
             Ok(_) | Err(_) => cap_ttls(answer, UNCONFIRMED_TTL_SECS),
         }
@@ -145,7 +146,20 @@ impl Attempt<'_> {
             }
             forms.finish_trial(&self.query.name, working_form, now)
         });
-        let text = match needed_form.flatten() {
+        self.log_needed_form(needed_form.flatten());
+    }
+
+    /// Counts this query as a trial. It is a probe that the server has sent back in the full form.
+    pub(in crate::forward) fn record_returned_probe(self, working_form: QueryForm) {
+        let now = self.shared.clock.now();
+        let needed_form = self.upstreams.selector.lock().update_forms(self.server, |forms| {
+            forms.record_returned_probe(&self.query.name, working_form, now)
+        });
+        self.log_needed_form(needed_form.flatten());
+    }
+
+    fn log_needed_form(self, form: Option<QueryForm>) {
+        let text = match form {
             None | Some(QueryForm::Full) => return,
             Some(QueryForm::Lowercase) => {
                 "mishandles random letter case, and is queried in lowercase"

@@ -56,6 +56,9 @@ pub(in crate::forward) struct FormMemory {
     needed: Option<(QueryForm, Now)>,
     /// The trials since the last answer in the full form.
     trials: Vec<Trial>,
+    /// Whether the server sends the queries in the full form back to this agent. It then relays the
+    /// agent's own answers, which prove nothing, so only probes count as trials.
+    is_relaying: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -73,8 +76,28 @@ impl FormMemory {
 
     /// Forgets the needed form and all trials, including those that are running.
     pub(in crate::forward) fn record_answer_in_full_form(&mut self) {
-        self.needed = None;
-        self.trials.clear();
+        if !self.is_relaying {
+            self.record_probe_in_full_form();
+        }
+    }
+
+    /// Like [`Self::record_answer_in_full_form`], for an answer that this agent cannot have supplied.
+    pub(in crate::forward) fn record_probe_in_full_form(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Records a probe that has come back in the full form, and was answered in `working_form`. Returns
+    /// the same as [`Self::finish_trial`].
+    pub(in crate::forward) fn record_returned_probe(
+        &mut self,
+        name: &Name,
+        working_form: QueryForm,
+        now: Now,
+    ) -> Option<QueryForm> {
+        self.is_relaying = true;
+        self.trials.retain(|it| it.working_form.is_some());
+        self.trials.push(Trial { name: name.clone(), working_form: None });
+        self.finish_trial(name, working_form, now)
     }
 
     pub(in crate::forward) fn cancel_trials(&mut self) {
@@ -84,8 +107,9 @@ impl FormMemory {
     /// Returns whether the caller should run a trial with `name`. Each name counts once, because
     /// the fault may be that of its authoritative server.
     pub(in crate::forward) fn begin_trial(&mut self, name: &Name) -> bool {
-        let is_useful =
-            self.trials.len() < TRIALS_MIN && self.trials.iter().all(|it| it.name != *name);
+        let is_useful = !self.is_relaying
+            && self.trials.len() < TRIALS_MIN
+            && self.trials.iter().all(|it| it.name != *name);
         if is_useful {
             self.trials.push(Trial { name: name.clone(), working_form: None });
         }
@@ -151,6 +175,18 @@ mod tests {
             }
             assert_eq!(memory.needed_form(now), expected, "{events}");
         }
+    }
+
+    #[test]
+    fn relayed_answers_do_not_refute_the_probes() {
+        let mut memory = FormMemory::default();
+        for name in ["a", "b", "c"].map(|it| Name::from_ascii(it).unwrap()) {
+            memory.record_returned_probe(&name, QueryForm::Lowercase, Now(0));
+            memory.record_answer_in_full_form();
+        }
+        assert_eq!(memory.needed_form(Now(0)), Some(QueryForm::Lowercase));
+        memory.record_probe_in_full_form();
+        assert_eq!(memory.needed_form(Now(0)), None);
     }
 
     #[test]

@@ -183,9 +183,19 @@ fn find_problem(
         ),
     };
     let next_step = if addresses.is_empty() {
-        let describe = |it| format!("`{it}` yields no server other than this agent");
+        let describe = |server: &Recursor| match server {
+            Recursor::Host(host, _) if host.contains('%') => {
+                format!("the interface of `{server}` does not exist")
+            }
+            _ => format!("`{server}` yields no server other than this agent"),
+        };
         reasons.extend(configured.iter().map(describe));
         format!("set `{setting}` to the addresses of DNS servers")
+    } else if let Some(zone) = zone {
+        format!(
+            "repair these servers or the route to them, and let them deny the zone's unknown names \
+             themselves (dnsmasq: `local=/{zone}/`), or change `{setting}`"
+        )
     } else {
         format!("repair these servers or the route to them, or change `{setting}`")
     };

@@ -109,13 +109,19 @@ async fn probe_server(
     let needed_form = upstreams.selector.lock().update_forms(server, |it| it.needed_form(now));
     let is_form_known = needed_form.flatten().is_some();
     if needs_simpler_form {
-        attempt.start_trial(form);
+        if probe.has_returned() {
+            // The error that this agent gave the server was no reason to omit EDNS.
+            let lowercase = attempt.run(QueryForm::Lowercase).await;
+            attempt.record_returned_probe(lowercase.reply.map_or(form, |_| lowercase.form));
+        } else {
+            attempt.start_trial(form);
+        }
         if !is_form_known {
             // More trials are needed, and clients should not have to supply them.
             upstreams.route.probe_trigger.notify_one();
         }
     } else if outcome == ProbeOutcome::Resolved {
-        upstreams.selector.lock().update_forms(server, FormMemory::record_answer_in_full_form);
+        upstreams.selector.lock().update_forms(server, FormMemory::record_probe_in_full_form);
     }
     let is_late = retry_form.is_some() && !is_form_known;
     if upstreams.selector.lock().record_probe_response(server, is_late) {

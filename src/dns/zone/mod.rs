@@ -163,15 +163,14 @@ pub fn parse_zone_file(
 ) -> Result<ParsedZone, ZoneParseError> {
     let mut reader = ZoneReader::new(files);
     reader.read(name, bytes, origin.cloned());
-    let ZoneReader { sources, mut diagnostics, draft, first_origin, .. } = reader;
-    let soa_owner = draft.apex.as_ref().map(|(owner, _)| owner.clone());
+    let ZoneReader { sources, mut diagnostics, draft, first_origin, intended_apex, .. } = reader;
     let zone = validate::build_zone(draft, &mut diagnostics);
     let warnings = sources.to_errors_with_locations(&diagnostics.warnings);
     let anomalies = diagnostics.anomaly_report(&sources);
     match zone {
         Some(zone) => Ok(ParsedZone { zone, warnings, anomalies }),
         None => Err(ZoneParseError {
-            apex: soa_owner.or_else(|| guess_apex(origin, first_origin)).map(Box::new),
+            apex: intended_apex.or_else(|| guess_apex(origin, first_origin)).map(Box::new),
             errors: sources.to_errors_with_locations(&diagnostics.errors),
             warnings,
             anomalies,

@@ -6,7 +6,7 @@ use lictor_base::model::limits::ZONE_INCLUDE_DEPTH_MAX;
 use lictor_base::model::number::Ttl;
 
 use crate::zone::diagnostics::{RecordAnomaly, ZoneDiagnostics};
-use crate::zone::draft::{DraftRecord, ZoneDraft};
+use crate::zone::draft::{DraftRecord, SOA, ZoneDraft};
 use crate::zone::field::{self, TokenCursor};
 use crate::zone::lexer::{ZoneEntry, ZoneLexer, ZoneSyntaxError, ZoneToken};
 use crate::zone::source::{Diagnostic, IncludeResolver, SourceMap, SourceMark};
@@ -20,6 +20,8 @@ pub(super) struct ZoneReader<'f> {
     pub(super) draft: ZoneDraft,
     /// The first `$ORIGIN` other than the root, which is usually the apex.
     pub(super) first_origin: Option<Name>,
+    /// The zone that the first SOA record was meant for, even if that record is invalid.
+    pub(super) intended_apex: Option<Name>,
     /// The value of the most recent `$TTL` directive.
     default_ttl: Option<Ttl>,
     /// The most recent TTL given explicitly on a record.
@@ -55,6 +57,7 @@ impl<'f> ZoneReader<'f> {
             diagnostics: ZoneDiagnostics::default(),
             draft: ZoneDraft::default(),
             first_origin: None,
+            intended_apex: None,
             default_ttl: None,
             last_explicit_ttl: None,
             include_stack: Vec::new(),
@@ -205,6 +208,10 @@ impl<'f> ZoneReader<'f> {
                 return Err(error.hint("write the owner's name, or `@` for the origin"));
             }
         };
+        if header.type_code == SOA && self.intended_apex.is_none() {
+            self.intended_apex =
+                Some(self.add_missing_dot(context, entry).unwrap_or_else(|| owner.clone()));
+        }
         if let Some(ttl) = header.ttl {
             self.last_explicit_ttl = Some(ttl);
         }
@@ -228,6 +235,16 @@ impl<'f> ZoneReader<'f> {
         let record = DraftRecord { type_code: header.type_code, ttl, data, mark };
         self.draft.add(owner, record, &mut self.diagnostics);
         Ok(())
+    }
+
+    /// Returns the entry's owner as an absolute name if it seems to lack its final dot: it repeats the
+    /// origin, or it has several labels although only the file's name supplies an origin.
+    fn add_missing_dot(&self, context: &FileContext, entry: &ZoneEntry<'_>) -> Option<Name> {
+        let written = entry.tokens.first().filter(|_| !entry.is_indented)?;
+        let name = token::parse_name(*written, Some(&Name::root())).ok()?;
+        let is_meant = context.origin.as_ref() == Some(&name)
+            || (self.first_origin.is_none() && name.iter().count() > 1);
+        is_meant.then_some(name)
     }
 
     fn report_error(&mut self, context: &FileContext, syntax_error: ZoneSyntaxError) {

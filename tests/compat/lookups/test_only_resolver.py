@@ -72,6 +72,8 @@ class OnlyResolver(Topology):
         until(lambda: "is queried in lowercase" in self.dc1.log(), "the probes")
         for name, ip in containers.items():
             self.assertEqual(query(self.dc1.ip, f"{name}.dns.podman", "A").answer[0][0].address, ip)
+        # The agent logs the form again if relayed answers have made it forget.
+        self.assertEqual(self.dc1.log().count("is queried in lowercase"), 1)
 
     def status(self):
         command = [LICTOR, "status", "-http-addr", self.dc1.http]

@@ -2,7 +2,8 @@
 //!
 //! Such a response may have a CNAME whose target is not that server's to answer: this agent serves
 //! it, or sends it to other servers. The response then counts only up to that CNAME, and the agent
-//! completes the chain, because stub resolvers do not (RFC 1034 §4.3.2 and §5.3.3).
+//! completes the chain, because stub resolvers do not (RFC 1034 §4.3.2 and §5.3.3). It also does so
+//! where the server of a forwarded zone stops at the border between two of its zones.
 
 use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -43,7 +44,7 @@ impl AnswerContext<'_> {
         let mut aliases = vec![self.question.name.to_name()];
         let target = loop {
             let target = find_cname_target(&upstream.answers, aliases.last()?)?;
-            if self.is_foreign(target) {
+            if self.is_foreign(target) || self.is_left_unresolved(target, upstream) {
                 break target;
             }
             if aliases.len() >= DNS_CNAME_CHAIN_MAX {
@@ -66,6 +67,14 @@ impl AnswerContext<'_> {
             ede: upstream.stale_for.map(ExtendedErrorKind::Stale),
             ..Answer::empty(ResponseCode::NoError)
         })
+    }
+
+    /// Returns whether a zone's server has neither answered nor denied a target within that zone.
+    fn is_left_unresolved(&self, target: &Name, upstream: &UpstreamAnswer) -> bool {
+        upstream.rcode == ResponseCode::NoError
+            && upstream.answers.iter().all(|it| it.name != *target)
+            && upstream.authorities.iter().all(|it| it.record_type() != RecordType::SOA)
+            && matches!(MatchedZone::for_name(target, self.context), MatchedZone::Forwarded(_))
     }
 
     /// Returns whether a query for `target` would not go to the servers that have just responded.

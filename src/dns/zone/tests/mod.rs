@@ -31,6 +31,23 @@ fn parse_zone(text: &str) -> StaticZone {
     }
 }
 
+#[test]
+fn invalid_file_names_the_zone_that_it_was_meant_for() {
+    for (file_name, text, expected) in [
+        ("b.example", "b.example SOA ns root 1 1 1 1 1", "b.example"),
+        ("db", "$ORIGIN lan.\nlan SOA ns root 1 1 1 1 1", "lan"),
+        ("dev", "c.example. SOA ns root 1 1 1 1", "c.example"),
+        ("dev", "c.example SOA ns root 1 1 1 1 1", "c.example"),
+        ("db", "$ORIGIN in-addr.arpa.\n0.10 SOA ns root 1 1 1 1 1", "0.10.in-addr.arpa"),
+        ("b.example", "@ SOA ns root", "b.example"),
+        ("b.example", "", "b.example"),
+    ] {
+        let parsed =
+            parse_zone_file("zone", text.as_bytes(), Some(&name(file_name)), &mut NoIncludes);
+        assert_eq!(parsed.err().and_then(|it| it.apex), Some(Box::new(name(expected))), "{text}");
+    }
+}
+
 fn name(text: &str) -> Name {
     parse_zone_name(text).expect("a name")
 }

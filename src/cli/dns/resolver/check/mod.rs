@@ -61,6 +61,8 @@ pub(super) fn run(
     // Another resolver may get the same answer for an external name without the agent.
     let result = if agent.has_in_domain(&trace.name) {
         "reaches the agent"
+    } else if trace.is_agent_behind_resolver {
+        "resolves, but possibly not through an agent; pass `-dns-addr` to compare the answers"
     } else {
         "gets the agent's answer"
     };

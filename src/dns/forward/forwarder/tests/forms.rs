@@ -149,8 +149,9 @@ async fn query_for_signatures_keeps_edns_unless_the_server_rejects_it() {
 
 #[tokio::test]
 async fn denial_in_mixed_case_is_confirmed_in_lowercase() {
-    let servers: [Behavior; 3] = [
+    let servers: [Behavior; 4] = [
         fails!(Full => NxDomain),
+        fails!(Full | Lowercase => NxDomain),
         fails!(Full => Code(NoError)),
         fails!(Full => BareHeader(NXDomain)),
     ];
@@ -169,7 +170,7 @@ async fn denial_is_final_in_a_domain_that_has_resolved_in_mixed_case() {
     for name in ["www.example.", "absent.example.", "broken.example.", "absent.other.example."] {
         resolve(&forwarder, name).await;
     }
-    assert_eq!(recursors[0].format_received_transports(), "udp udp udp udp udp/Lowercase");
+    assert_eq!(recursors[0].format_received_transports(), "udp udp udp udp udp/Plain");
 }
 
 #[tokio::test]

@@ -222,7 +222,7 @@ async fn nxdomain_is_an_answer() {
         &expect![[r#"
             NXDomain, example. 60 SOA
             NXDomain, example. 60 SOA
-            asked: udp udp/Lowercase udp udp/Lowercase
+            asked: udp udp/Plain udp udp/Plain
             asked: 
         "#]],
     )
