@@ -369,6 +369,7 @@ impl AgentHarness {
             node: node("n1"),
             awaits_address: false,
             name_claim: tokio::sync::watch::channel(NameClaim::Held).1,
+            has_old_server: tokio::sync::watch::channel(false).1,
             node_info: NodeAttributes {
                 locality: setup.locality,
                 address: setup.node_address.map_or(node_info().address, Address::Ip),

@@ -36,6 +36,7 @@ use crate::local::ExistingChecks;
 use crate::probe::{NetworkProber, Prober};
 use crate::remote_job::RemoteJobRunner;
 use crate::schedule::LateChecks;
+use crate::sync::FileMarks;
 use crate::sync::foreign::ForeignEntries;
 use crate::sync::removed::RemovedTokens;
 use crate::sync::task::{CatalogSyncer, Generation, LeaveRequest, SyncProgress};
@@ -161,6 +162,7 @@ impl Agent {
             baseline: None,
             synced_since: None,
             foreign: ForeignEntries::default(),
+            marks: FileMarks::Compare,
             log: Mutex::default(),
             refused: Mutex::default(),
             removed_tokens: RemovedTokens::default(),

@@ -150,6 +150,8 @@ pub struct AgentOptions {
     /// [`Agent::move_node`].
     pub awaits_address: bool,
     pub name_claim: tokio::sync::watch::Receiver<NameClaim>,
+    /// Whether a server ignores the marks of the services and checks from files.
+    pub has_old_server: tokio::sync::watch::Receiver<bool>,
     pub datacenter: Datacenter,
     /// Directory for API registrations and check states. `None` disables persistence.
     pub data_dir: Option<PathBuf>,

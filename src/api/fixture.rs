@@ -451,6 +451,7 @@ fn start_agent(node: &NodeName, datacenter: &Datacenter) -> Agent {
         locality: None,
     };
     let options = AgentOptions {
+        has_old_server: watch::channel(false).1,
         node: node.clone(),
         node_info: attributes,
         awaits_address: false,

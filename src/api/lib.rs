@@ -93,7 +93,7 @@ use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest};
 use lictor_base::model::report::history::{HistoryExtract, HistoryQuery};
 use lictor_base::model::report::recent_changes::{Author, RecentChanges};
 use lictor_base::model::time::Now;
-use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadOutcome, UiSettings};
+use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadCount, ReloadOutcome, UiSettings};
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
 use lictor_state::audit::Auditor;
@@ -145,6 +145,9 @@ pub type FanOutFuture<'a, T> = Pin<Box<dyn Future<Output = (T, Vec<NodeName>)> +
 pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
     /// Reloads the configuration. The list of changes is empty unless `report` requests it.
     fn reload_config(&self, report: ReloadReport) -> BackendFuture<'_, ReloadOutcome>;
+    fn reload_count(&self) -> ReloadCount {
+        ReloadCount::default()
+    }
     /// Returns a summary of the running or on-disk configuration, without secrets.
     fn summarize_config(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline>;
     /// Leaves the cluster and shuts down gracefully. Resolves once other members know of the leave.

@@ -6,7 +6,8 @@ use crate::endpoint::acl::VerifierCache;
 use crate::endpoint::deletions::DeletionLog;
 use crate::endpoint::{
     acl, agent, audit, catalog, consumers, coordinate, dns, event, external, failover, health,
-    history, kv, maintenance, mesh, metrics, operator, query, session, snapshot, status, txn, ui,
+    history, kv, maintenance, mesh, metrics, operator, plan, query, session, snapshot, status, txn,
+    ui,
 };
 use crate::read::pool::ReadPool;
 use crate::relay::cache::ResponseCache;
@@ -30,6 +31,7 @@ pub fn router(options: ApiOptions, services: ApiServices) -> Router {
         .merge(catalog::routes())
         .merge(maintenance::routes())
         .merge(failover::routes())
+        .merge(plan::routes())
         .merge(external::routes())
         .merge(consumers::routes())
         .merge(history::routes())

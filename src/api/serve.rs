@@ -22,6 +22,7 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::ReadConsistency;
 
+use crate::endpoint::plan::PLAN_PATH;
 use crate::error::ApiError;
 use crate::not_found::collapse_slashes;
 use crate::read::revocation::{
@@ -431,7 +432,9 @@ fn select_relay(
         return remote_datacenter_relay(api, route, head, caller);
     };
     let mut agent = local_agent_forwarding_info(api, caller.effective_http_rules(api));
-    if ["/v1/internal/ui/", "/v1/catalog/history"].iter().any(|it| head.uri.path().starts_with(it))
+    if ["/v1/internal/ui/", "/v1/catalog/history", PLAN_PATH]
+        .iter()
+        .any(|it| head.uri.path().starts_with(it))
     {
         add_local_dns_settings(api, &mut agent);
     }
@@ -507,7 +510,7 @@ pub(crate) fn access_restriction_error(
     if rules.is_endpoint_blocked(head.uri.path()) {
         return Some(ApiError::Forbidden("Endpoint is blocked by agent configuration"));
     }
-    if is_read_method(head) || rules.write_networks.is_empty() {
+    if is_read_method(head) || head.uri.path() == PLAN_PATH || rules.write_networks.is_empty() {
         return None;
     }
     let can_write = rules.write_networks.iter().any(|network| network.contains(&client));

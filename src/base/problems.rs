@@ -53,6 +53,10 @@ pub enum ProblemSource {
     CertificateFiles,
     CertificateRenewal,
     Reload,
+    /// The agent has started despite invalid service files.
+    ConfigFiles,
+    /// The files have checks for services that the agent lacks.
+    SkippedChecks,
     Tokens,
     /// The DNS token can read no service or no node.
     DeniedQueries,
@@ -104,6 +108,8 @@ impl ProblemSource {
             Self::VanishedNames => "vanished_names",
             Self::CertificateFiles | Self::CertificateRenewal => "certificates",
             Self::Reload => "reload",
+            Self::ConfigFiles => "config_files",
+            Self::SkippedChecks => "skipped_checks",
             Self::Tokens => "tokens",
             Self::DeniedQueries => "denied_queries",
             Self::AclReplication => "acl_replication",

@@ -8,7 +8,7 @@
 //! - stdout carries only data, and is written through one [`output::Output`].
 //! - Every error is printed by [`error::print_error`].
 //! - Exit codes are Consul's: 0 for success; 1 for an error; 2 if no member matched, a child
-//!   program failed or two clusters differ; 127 for an unknown command.
+//!   program failed, two clusters differ or a plan is harmful; 127 for an unknown command.
 //!
 //! Commands deliberately have no direct access to the catalog. They use an agent's HTTP and DNS
 //! interfaces like any other client.
@@ -229,6 +229,12 @@ enum TopCommand {
     /// Manages the Raft cluster, enrolled machines and the cluster CA
     #[command(subcommand)]
     Operator(cluster::operator::OperatorCommand),
+    /// Shows how DNS would change if nodes used other service files
+    #[command(
+        after_help = "lictor plan conf\nlictor plan a1=repo/a1 a2=repo/a2 a2=repo/common\nThe exit code is 2 if a service \
+         would leave DNS or a primary would be held, and 1 if no plan can be made."
+    )]
+    Plan(discovery::plan::Flags),
     /// Reloads the agent's configuration
     #[command(after_help = "lictor reload\nlictor reload -dry-run")]
     Reload(agent::reload::Flags),
@@ -330,6 +336,7 @@ fn dispatch(
         TopCommand::Members(flags) => cluster::members::run(&flags, output)?,
         TopCommand::Monitor(flags) => agent::monitor::run(&flags, output)?,
         TopCommand::Operator(command) => cluster::operator::run(&command, server, output)?,
+        TopCommand::Plan(flags) => discovery::plan::run(&flags, output)?,
         TopCommand::Reload(flags) => agent::reload::run(&flags, output)?,
         TopCommand::Resolver(command) => dns::resolver::run(&command, output)?,
         TopCommand::Rtt(flags) => cluster::rtt::run(&flags, output)?,

@@ -35,6 +35,8 @@ mod settings;
 
 mod sources;
 
+mod accepted;
+
 mod flags;
 
 mod read;
@@ -69,6 +71,8 @@ mod build;
 
 mod outline;
 
+pub use self::accepted::ConfigFiles;
+pub use self::accepted::fallback::{Fallback, ToleratedError, load_at_startup};
 pub use self::acl::rules::{parse_acl_rules, parse_legacy_acl_rules};
 pub use self::acl::templates::parse_templated_policies;
 pub use self::acl::translation::translate_acl_rules;
@@ -88,7 +92,7 @@ pub use self::network::join::{JoinSettings, SeedAddress};
 pub use self::network::join_provider::{AwsAddressType, AwsCredentials, AwsProvider, JoinProvider};
 pub use self::network::own_addresses::{AddressRule, AddressTemplates};
 pub use self::network::template::{LocalAddress, NetworkInterfaces};
-pub use self::outline::{ConfigChange, ConfigOutline, ReloadOutcome};
+pub use self::outline::{ConfigChange, ConfigOutline, ReloadCount, ReloadOutcome, ReloadRules};
 pub use self::schema::keys::is_supported_key;
 pub use self::security::encryption::GossipEncryption;
 pub use self::security::enrolment::{
@@ -103,9 +107,11 @@ pub use self::telemetry::StatsdSettings;
 pub use self::web_ui::UiSettings;
 
 use lictor_base::model::cluster::enrolment::AgentCredentials;
+use lictor_base::model::report::plan::NodeFiles;
 use lictor_base::util::redact::redact;
 use lictor_state::catalog::archive::AclRuleParser;
 
+use self::accepted::fallback::Substitutes;
 use self::read::Diagnostics;
 use self::schema::InputOrigin;
 use self::security::enrolment::LoadPurpose;
@@ -128,6 +134,9 @@ pub struct LoadedConfig {
     /// Errors for script checks that are defined although scripts are disabled. They prevent the
     /// agent from starting.
     pub disabled_checks: Vec<ConfigError>,
+    pub files: ConfigFiles,
+    /// The errors despite which the agent starts. Only [`load_at_startup`] tolerates any.
+    pub tolerated: Vec<ToleratedError>,
     /// The merged sources, while the agent has yet to enrol.
     unenrolled: Option<MergedSources>,
 }
@@ -140,7 +149,17 @@ impl LoadedConfig {
     pub fn with_identity(mut self, identity: &AgentCredentials) -> Result<Self, ConfigLoadError> {
         let Some(merged) = self.unenrolled.take() else { return Ok(self) };
         let diagnostics = Diagnostics::new(InputOrigin::Operator);
-        analyze(diagnostics, merged, false, LoadPurpose::Enrolled(identity)).into_agent_config()
+        let mut analysis = analyze(diagnostics, merged, false, LoadPurpose::Enrolled(identity));
+        // The first analysis has tolerated the same definitions, or else there are none.
+        analysis.skipped_definitions.clear();
+        analysis.tolerated = self.tolerated;
+        analysis.into_agent_config()
+    }
+
+    /// Returns the services and checks for a plan that may concern another host.
+    #[must_use]
+    pub fn to_node_files(&self) -> NodeFiles {
+        to_node_files(&self.config)
     }
 
     /// Rejects the configuration if it defines script checks while scripts are disabled.
@@ -212,6 +231,45 @@ pub fn load_services(sources: &ConfigSources) -> Result<LoadedConfig, ConfigLoad
         .into_result()
 }
 
+/// Loads the services and checks of any node, with the warnings about them. It validates the keys and
+/// types of other settings, but not their values, which may depend on that node's host.
+///
+/// # Errors
+/// Fails for an unreadable or malformed file, and for an invalid service, check or watch.
+pub fn load_for_plan(sources: &ConfigSources) -> Result<(NodeFiles, Vec<String>), ConfigLoadError> {
+    let merged = sources::read_and_merge(sources, &Substitutes::new());
+    let mut diagnostics = Diagnostics::new(InputOrigin::Operator);
+    diagnostics.is_for_other_host = true;
+    let mut config = Config::new(false);
+    build::definitions::read_services_and_checks(&mut diagnostics, &merged.root, &mut config);
+    watch::read_watches(&mut diagnostics, &merged.root);
+    let mut errors = merged.errors;
+    errors.extend(diagnostics.errors.into_iter().map(|problem| problem.error));
+    errors.extend(diagnostics.skipped_definitions);
+    let mut warnings =
+        [merged.warnings, merged.files.warn_about_empty_files(), diagnostics.warnings].concat();
+    redact_messages(&mut errors, &mut warnings);
+    if errors.is_empty() {
+        Ok((to_node_files(&config), warnings))
+    } else {
+        Err(ConfigLoadError { errors })
+    }
+}
+
+fn to_node_files(config: &Config) -> NodeFiles {
+    let mut files = NodeFiles::new(&config.services, &config.checks);
+    for service in &mut files.services {
+        service.has_address_template = config.address_templates.has_service(&service.id);
+    }
+    files
+}
+
+fn redact_messages(errors: &mut [ConfigError], warnings: &mut [String]) {
+    for text in errors.iter_mut().map(|error| &mut error.message).chain(warnings) {
+        *text = redact(text).into_owned();
+    }
+}
+
 /// The parsed configuration together with all of its errors and warnings.
 struct ConfigAnalysis {
     config: Config,
@@ -224,6 +282,10 @@ struct ConfigAnalysis {
     missing: Vec<ConfigError>,
     /// Errors for script checks that are defined although scripts are disabled.
     disabled_checks: Vec<ConfigError>,
+    /// Errors for checks and watches that `config` omits.
+    skipped_definitions: Vec<ConfigError>,
+    tolerated: Vec<ToleratedError>,
+    files: ConfigFiles,
     warnings: Vec<String>,
     /// Warnings about world-readable files that contain secrets.
     permission_warnings: Vec<String>,
@@ -235,7 +297,12 @@ fn load_and_collect_errors(
     sources: &ConfigSources,
     purpose: LoadPurpose<'_>,
 ) -> ConfigAnalysis {
-    analyze(diagnostics, sources::read_and_merge(sources), sources.dev, purpose)
+    analyze(
+        diagnostics,
+        sources::read_and_merge(sources, &Substitutes::new()),
+        sources.dev,
+        purpose,
+    )
 }
 
 fn analyze(
@@ -244,6 +311,7 @@ fn analyze(
     dev: bool,
     purpose: LoadPurpose<'_>,
 ) -> ConfigAnalysis {
+    diagnostics.is_for_agent = matches!(purpose, LoadPurpose::Agent | LoadPurpose::Enrolled(_));
     let original = security::enrolment::is_requested(&merged.root).then(|| merged.clone());
     let enrolment =
         security::enrolment::apply_enrolment(&mut diagnostics, &mut merged.root, dev, purpose);
@@ -253,8 +321,7 @@ fn analyze(
     if !config.server {
         security::auto_encrypt::report_auto_config(&mut diagnostics, &merged.root, purpose);
         // Otherwise, the files may belong to an agent with the flag `-server`.
-        let is_agent = matches!(purpose, LoadPurpose::Agent | LoadPurpose::Enrolled(_));
-        if is_agent || merged.root.get("server").is_some() {
+        if diagnostics.is_for_agent || merged.root.get("server").is_some() {
             build::roles::warn_of_server_settings(&mut diagnostics, &merged.root);
         }
     }
@@ -271,9 +338,8 @@ fn analyze(
     let is_certain = |error: &ConfigError| is_complete || error.location.is_some();
     errors.extend(diagnostics.errors.into_iter().map(|problem| problem.error).filter(is_certain));
     let mut warnings = [merged.warnings, diagnostics.warnings, exposure_warnings].concat();
-    for text in errors.iter_mut().map(|error| &mut error.message).chain(&mut warnings) {
-        *text = redact(text).into_owned();
-    }
+    redact_messages(&mut errors, &mut warnings);
+    redact_messages(&mut diagnostics.skipped_definitions, &mut []);
     ConfigAnalysis {
         config,
         outline: merged.outline,
@@ -281,6 +347,9 @@ fn analyze(
         errors,
         missing: diagnostics.missing.into_iter().filter(is_certain).collect(),
         disabled_checks: diagnostics.disabled_checks,
+        skipped_definitions: diagnostics.skipped_definitions,
+        tolerated: Vec::new(),
+        files: merged.files,
         warnings,
         permission_warnings,
         unenrolled,
@@ -288,6 +357,13 @@ fn analyze(
 }
 
 impl ConfigAnalysis {
+    fn tolerate_skipped_definitions(&mut self) {
+        let errors = self.skipped_definitions.drain(..);
+        self.tolerated.extend(
+            errors.map(|error| ToleratedError { error, fallback: Fallback::SkipsDefinition }),
+        );
+    }
+
     /// Also fails if a setting that an agent requires is missing.
     fn into_agent_config(mut self) -> Result<LoadedConfig, ConfigLoadError> {
         self.errors.append(&mut self.missing);
@@ -298,13 +374,17 @@ impl ConfigAnalysis {
         let Self {
             config,
             outline,
-            errors,
+            mut errors,
             disabled_checks,
+            skipped_definitions,
+            tolerated,
+            files,
             warnings,
             permission_warnings,
             unenrolled,
             ..
         } = self;
+        errors.extend(skipped_definitions);
         if !errors.is_empty() {
             return Err(ConfigLoadError { errors });
         }
@@ -314,6 +394,8 @@ impl ConfigAnalysis {
             warnings,
             permission_warnings,
             disabled_checks,
+            files,
+            tolerated,
             unenrolled,
         })
     }

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::Path;
 
+use lictor_base::model::report::plan::NodeFiles;
 use lictor_base::util::secret_name::is_secret_name;
 use lictor_dns::signer::SignedZone;
 use lictor_dns::zone::{StaticZone, format_name};
@@ -15,7 +17,7 @@ use crate::schema::keys::CONFIG_SCHEMA;
 use crate::schema::{KeySupport, Schema, SchemaType};
 use crate::settings::{AppliesOn, ROWS};
 use crate::syntax::value::{ConfigValue, ValueKind};
-use crate::{read, watch};
+use crate::{ConfigError, LoadedConfig, read, watch};
 
 /// A secret-free summary of the settings, services, checks, watches and zones in an agent's files.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -29,6 +31,31 @@ pub struct ConfigOutline {
     /// The warnings about the files, in the preview of a reload.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The services and checks, in the preview of a reload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definitions: Option<NodeFiles>,
+    /// Set in the summary of a running agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reload_rules: Option<ReloadRules>,
+}
+
+/// The state by which a running agent rejects files that are valid in themselves.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ReloadRules {
+    pub allows_scripts: bool,
+    /// The files that define services or checks.
+    pub defining_files: Vec<String>,
+}
+
+/// What a caller without a token may learn about reloads.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ReloadCount {
+    pub started: u64,
+    pub finished: u64,
+    /// Whether the agent has rejected the last finished reload, or a zone in it.
+    pub rejected: bool,
 }
 
 /// The result of a successful reload.
@@ -112,6 +139,27 @@ impl ConfigOutline {
         let has_zones = has_zones || !self.fixed.contains("setting zones_dir");
         self.items
             .retain(|item, _| if item.starts_with(ZONE_PREFIX) { has_zones } else { has_files });
+    }
+
+    /// Returns the reasons for which the running agent would reject `next`, although it is valid. Files
+    /// are compared by name, because `next` is in another directory.
+    #[must_use]
+    pub fn find_rejections(&self, next: &LoadedConfig) -> Vec<ConfigError> {
+        let Some(rules) = &self.reload_rules else { return Vec::new() };
+        let mut errors = next.files.find_emptied_files(|name| {
+            let name = Path::new(name).file_name();
+            rules.defining_files.iter().any(|it| Path::new(it).file_name() == name)
+        });
+        let is_set_by_flag = ["setting enable_script_checks", "setting enable_local_script_checks"]
+            .iter()
+            .any(|item| self.fixed.contains(*item));
+        if !rules.allows_scripts || !is_set_by_flag {
+            errors.extend(next.disabled_checks.iter().cloned());
+        }
+        if !rules.allows_scripts && next.disabled_checks.is_empty() {
+            errors.extend(next.config.reject_scripts_until_restart().err());
+        }
+        errors
     }
 
     /// Updates this summary of the running configuration after a reload from `next`. Settings that

@@ -35,15 +35,27 @@ pub(crate) struct Diagnostics {
     interfaces: OnceCell<NetworkInterfaces>,
     /// Errors for script checks that are defined although scripts are disabled.
     pub(crate) disabled_checks: Vec<ConfigError>,
+    /// Errors for checks and watches that the configuration omits, and that are all it lacks.
+    pub(crate) skipped_definitions: Vec<ConfigError>,
+    /// Whether hints may name the flags of `lictor agent`.
+    pub(crate) is_for_agent: bool,
+    /// Whether the files are for another host, so that address templates cannot be rendered.
+    pub(crate) is_for_other_host: bool,
 }
 
 impl Diagnostics {
     pub(crate) fn new(origin: InputOrigin) -> Self {
-        let interfaces = OnceCell::new();
-        let errors = Vec::new();
-        let missing = Vec::new();
-        let disabled_checks = Vec::new();
-        Self { origin, errors, missing, warnings: Vec::new(), disabled_checks, interfaces }
+        Self {
+            origin,
+            errors: Vec::new(),
+            missing: Vec::new(),
+            warnings: Vec::new(),
+            interfaces: OnceCell::new(),
+            disabled_checks: Vec::new(),
+            skipped_definitions: Vec::new(),
+            is_for_agent: false,
+            is_for_other_host: false,
+        }
     }
 
     /// Creates a `Diagnostics` whose address templates see `interfaces` instead of the host's

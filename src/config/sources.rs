@@ -18,6 +18,8 @@ use lictor_base::model::limits::{
 };
 use lictor_base::util::text;
 
+use crate::accepted::fallback::{Substitute, Substitutes};
+use crate::accepted::{ConfigFile, ConfigFiles, FileContent, is_definition_key};
 use crate::definition::service::SERVICE_SCHEMA;
 use crate::error::{ConfigError, SourceLocation};
 use crate::flags::flag_to_document;
@@ -47,6 +49,8 @@ pub struct ConfigSources {
     pub paths: Vec<PathBuf>,
     /// The `-config-format` flag, which overrides detection by file extension.
     pub format: Option<ConfigFormat>,
+    /// Whether the command has that flag, so that a hint may name it.
+    pub has_format_flag: bool,
     /// The values of the `-hcl` flags.
     pub fragments: Vec<String>,
     pub flags: Vec<FlagSetting>,
@@ -69,7 +73,7 @@ impl ConfigSources {
     /// `-config-format` is set.
     #[must_use]
     pub fn should_load_file(&self, path: &Path) -> bool {
-        self.format.or_else(|| format_from_extension(path)).is_some()
+        self.format.or_else(|| format_from_extension(path)).is_some() && !is_tool_artifact(path)
     }
 
     /// Returns the skipped files that were probably meant as configuration, unlike certificates,
@@ -79,7 +83,9 @@ impl ConfigSources {
         let entries = self.paths.iter().flat_map(fs::read_dir).flatten().flatten();
         let is_ignored = |path: &PathBuf| {
             let name = path.to_string_lossy().to_ascii_lowercase();
-            !self.should_load_file(path) && UNSUPPORTED_SUFFIXES.iter().any(|it| name.ends_with(it))
+            !self.should_load_file(path)
+                && !is_tool_artifact(path)
+                && UNSUPPORTED_SUFFIXES.iter().any(|it| name.ends_with(it))
         };
         let mut paths: Vec<_> = entries.map(|entry| entry.path()).filter(is_ignored).collect();
         paths.sort();
@@ -96,6 +102,7 @@ pub(crate) struct MergedSources {
     pub(crate) warnings: Vec<String>,
     /// One line per world-readable file that contains secrets.
     pub(crate) permission_warnings: Vec<String>,
+    pub(crate) files: ConfigFiles,
     no_effect_keys: IgnoredKeys,
     /// The canonical form of the paths that follow the one being read.
     later_paths: Vec<PathBuf>,
@@ -108,7 +115,7 @@ impl fmt::Debug for MergedSources {
     }
 }
 
-pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
+pub(crate) fn read_and_merge(sources: &ConfigSources, substitutes: &Substitutes) -> MergedSources {
     let location = SourceLocation::whole_source(&Arc::from("configuration"));
     let root = ConfigValue { kind: ValueKind::Object(Vec::new()), location };
     let mut merged = MergedSources {
@@ -117,13 +124,16 @@ pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
         errors: Vec::new(),
         warnings: Vec::new(),
         permission_warnings: Vec::new(),
+        files: ConfigFiles::default(),
         no_effect_keys: IgnoredKeys::new(),
         later_paths: Vec::new(),
     };
     for (index, path) in sources.paths.iter().enumerate() {
         let later = sources.paths.iter().skip(index + 1);
         merged.later_paths = later.filter_map(|path| fs::canonicalize(path).ok()).collect();
-        merged.add_path(path, sources.format);
+        for (file, format) in merged.list_files(path, sources) {
+            merged.add_file(&file, format, substitutes);
+        }
     }
     let files = std::mem::replace(&mut merged.root, root);
     for (index, fragment) in sources.fragments.iter().enumerate() {
@@ -145,98 +155,115 @@ pub(crate) fn read_and_merge(sources: &ConfigSources) -> MergedSources {
 }
 
 impl MergedSources {
-    /// Adds a directory or file given on the command line. A file of unknown format is an error.
-    fn add_path(&mut self, path: &Path, format: Option<ConfigFormat>) {
-        match fs::metadata(path) {
-            Ok(metadata) if metadata.is_dir() => self.add_dir(path, format),
-            Ok(_) => match format.or_else(|| format_from_extension(path)) {
-                Some(format) => self.add_file(path, format),
-                None => {
+    /// Lists the files of a path from the command line. A file of unknown format is an error.
+    fn list_files(&mut self, path: &Path, sources: &ConfigSources) -> Vec<(PathBuf, ConfigFormat)> {
+        let error =
+            match (fs::metadata(path), sources.format.or_else(|| format_from_extension(path))) {
+                (Ok(metadata), _) if metadata.is_dir() => match list_dir(path) {
+                    Ok(entries) => return self.select_files(entries, sources.format),
+                    Err(error) => error,
+                },
+                (_, Some(format)) => return vec![(path.to_owned(), format)],
+                (Ok(_), None) => {
                     let text = "the file name does not end in `.json` or `.hcl`";
-                    let hint = "rename it, or pass `-config-format json` or `hcl`";
-                    self.errors.push(ConfigError::at(&file_location(path), text).with_hint(hint));
+                    let hint = if sources.has_format_flag {
+                        "rename it, or pass `-config-format json` or `hcl`"
+                    } else {
+                        "rename it"
+                    };
+                    ConfigError::at(&file_location(path), text).with_hint(hint)
                 }
-            },
-            Err(error) => self.errors.push(io_error(path, &error)),
-        }
+                (Err(error), None) => io_error(path, &error),
+            };
+        self.errors.push(error);
+        Vec::new()
     }
 
-    /// Adds the files of a directory in name order. Subdirectories are skipped.
-    fn add_dir(&mut self, path: &Path, format: Option<ConfigFormat>) {
-        let entries = match fs::read_dir(path) {
-            Ok(entries) => entries,
-            Err(error) => return self.errors.push(io_error(path, &error)),
-        };
+    /// Selects the configuration files among a directory's entries. Subdirectories are skipped.
+    fn select_files(
+        &mut self,
+        entries: Vec<PathBuf>,
+        format: Option<ConfigFormat>,
+    ) -> Vec<(PathBuf, ConfigFormat)> {
         let mut files = Vec::new();
-        for entry in entries {
-            match entry {
-                Ok(entry) => files.push(entry.path()),
-                Err(error) => self.errors.push(io_error(path, &error)),
-            }
-            if CONFIG_FILES_MAX < files.len() {
-                let text = format!("more than {CONFIG_FILES_MAX} files in one directory");
-                return self.errors.push(ConfigError::at(&file_location(path), text));
-            }
-        }
-        files.sort();
-        for file in files {
-            match (format.or_else(|| format_from_extension(&file)), fs::metadata(&file)) {
-                (_, Ok(metadata)) if metadata.is_dir() => {
+        for file in entries.into_iter().filter(|it| !is_tool_artifact(it)) {
+            match format.or_else(|| format_from_extension(&file)) {
+                _ if file.is_dir() => {
                     let text = format!("{}: skipped, subdirectories are not read", file.display());
                     self.warnings.extend(may_contain_configuration(&file).then_some(text));
                 }
-                (None, _) if file.extension().is_some_and(is_companion_extension) => {}
+                None if file.extension().is_some_and(is_companion_extension) => {}
                 // Such a file is never opened, so it causes no error even if it is unreadable.
-                (None, _) => self.warnings.push(format!(
+                None => self.warnings.push(format!(
                     "{}: skipped, its name does not end in `.json` or `.hcl`",
                     file.display()
                 )),
-                (Some(format), Ok(_)) => self.add_file(&file, format),
-                (Some(_), Err(error)) => self.errors.push(io_error(&file, &error)),
+                Some(format) => files.push((file, format)),
             }
         }
+        files
     }
 
     /// Adds a file, unless a later path names it or its directory. A file that is named twice is
     /// thus read once, and still overrides the files in between.
-    fn add_file(&mut self, path: &Path, format: ConfigFormat) {
+    fn add_file(&mut self, path: &Path, format: ConfigFormat, substitutes: &Substitutes) {
         let names = [path.to_owned(), path.with_file_name(".")];
         if names.iter().flat_map(fs::canonicalize).any(|name| self.later_paths.contains(&name)) {
             return;
         }
         let source: Arc<str> = Arc::from(path.display().to_string());
-        match read_file_bounded(path, &source, CONFIG_FILE_BYTES_MAX) {
+        let (bytes, format) = match substitutes.get(&source) {
+            Some(Substitute::Nothing) => return,
+            Some(Substitute::Text(text)) => {
+                let is_json = text.trim_start().starts_with('{');
+                (
+                    Ok(text.as_bytes().to_vec()),
+                    if is_json { ConfigFormat::Json } else { ConfigFormat::Hcl },
+                )
+            }
+            None => (read_file_bounded(path, &source, CONFIG_FILE_BYTES_MAX), format),
+        };
+        let content = match bytes {
             Ok(bytes) => self.add_bytes(&source, &bytes, format),
-            Err(error) => self.errors.push(error),
-        }
+            Err(error) => {
+                self.errors.push(error);
+                FileContent::default()
+            }
+        };
+        let is_empty = content.text.as_ref().is_some_and(|text| text.trim().is_empty());
+        self.files.0.insert(source, ConfigFile { format, is_empty, content });
     }
 
-    fn add_bytes(&mut self, source: &Arc<str>, bytes: &[u8], format: ConfigFormat) {
+    fn add_bytes(&mut self, source: &Arc<str>, bytes: &[u8], format: ConfigFormat) -> FileContent {
         let text = match text::decode(bytes) {
             Ok(text) => text,
             Err(error) => {
                 let at = ConfigError::at(&error.location(source), error.kind.to_string());
-                return self.errors.push(at.with_hint(error.kind.hint()));
+                self.errors.push(at.with_hint(error.kind.hint()));
+                // Keys are ASCII, so this shows them in any encoding.
+                let text = Some(String::from_utf8_lossy(bytes).replace('\0', ""));
+                return FileContent {
+                    text: text.filter(|it| !it.is_empty()),
+                    ..FileContent::default()
+                };
             }
         };
-        // Check the size again after decoding: a two-byte UTF-16 character may take three bytes in
-        // UTF-8.
-        if CONFIG_FILE_BYTES_MAX < u64::try_from(text.len()).unwrap_or(u64::MAX) {
-            return self.errors.push(too_large_error(source, CONFIG_FILE_BYTES_MAX));
-        }
-        // Consul treats an empty file as an empty document.
-        if text.trim().is_empty() {
-            return;
-        }
-        let parsed = match format {
-            ConfigFormat::Json => json::parse_json(source, &text),
-            ConfigFormat::Hcl => hcl::parse_hcl(source, &text),
-        };
-        let parsed = parsed.map(|document| self.merge_duplicates_and_warn(document, format));
-        match parsed {
-            Ok(document) => self.add_document(document),
+        let mut content = FileContent::default();
+        match parse_document(source, &text, format) {
+            Ok(Some(document)) => {
+                for field in document.fields() {
+                    let is_definition = is_definition_key(&field.key);
+                    content.has_settings |= !is_definition;
+                    content.has_definitions |= is_definition
+                        && !matches!(&field.value.kind, ValueKind::List(items) if items.is_empty());
+                }
+                let document = self.merge_duplicates_and_warn(document, format);
+                self.add_document(document);
+            }
+            Ok(None) => {}
             Err(error) => self.errors.push(error),
         }
+        FileContent { text: (!content.has_settings).then(|| text.into_owned()), ..content }
     }
 
     /// Merges the document's duplicate keys and warns about them.
@@ -275,6 +302,40 @@ impl MergedSources {
 
     fn warn_of_duplicates(&mut self, duplicates: &[DuplicateKey]) {
         self.warnings.extend(duplicates.iter().map(ToString::to_string));
+    }
+}
+
+/// Returns the entries of a directory in name order.
+fn list_dir(path: &Path) -> Result<Vec<PathBuf>, ConfigError> {
+    let entries = fs::read_dir(path).and_then(|entries| {
+        entries
+            .take(CONFIG_FILES_MAX + 1)
+            .map(|entry| Ok(entry?.path()))
+            .collect::<Result<Vec<_>, _>>()
+    });
+    let mut entries = entries.map_err(|error| io_error(path, &error))?;
+    if entries.len() > CONFIG_FILES_MAX {
+        let text = format!("more than {CONFIG_FILES_MAX} files in one directory");
+        return Err(ConfigError::at(&file_location(path), text));
+    }
+    entries.sort();
+    Ok(entries)
+}
+
+/// Returns `None` for an empty file, which Consul treats as an empty document.
+fn parse_document(
+    source: &Arc<str>,
+    text: &str,
+    format: ConfigFormat,
+) -> Result<Option<ConfigValue>, ConfigError> {
+    // Check the size again after decoding: a two-byte UTF-16 character may take three bytes in UTF-8.
+    if CONFIG_FILE_BYTES_MAX < u64::try_from(text.len()).unwrap_or(u64::MAX) {
+        return Err(too_large_error(source, CONFIG_FILE_BYTES_MAX));
+    }
+    match format {
+        _ if text.trim().is_empty() => Ok(None),
+        ConfigFormat::Json => json::parse_json(source, text).map(Some),
+        ConfigFormat::Hcl => hcl::parse_hcl(source, text).map(Some),
     }
 }
 
@@ -390,6 +451,12 @@ fn format_from_extension(path: &Path) -> Option<ConfigFormat> {
         "hcl" => Some(ConfigFormat::Hcl),
         _ => None,
     }
+}
+
+/// Returns whether a file is the lock of Emacs, or the metadata that macOS adds to an archive.
+fn is_tool_artifact(path: &Path) -> bool {
+    let name = path.file_name().map_or_default(OsStr::as_encoded_bytes);
+    name.starts_with(b".#") || name.starts_with(b"._")
 }
 
 /// Ignores hidden directories, to which the files of a Kubernetes volume link.

@@ -1,13 +1,14 @@
 //! Reads the watch definitions of a configuration.
 //!
-//! An invalid watch is skipped with a warning, so that existing configurations that contain one
-//! still start.
+//! An invalid watch is an error, because its alert would never fire. Consul's watches for its service
+//! mesh are skipped with a warning.
 
 use std::time::Duration;
 
 use lictor_base::model::config::watch::{WatchDefinition, WatchHandler, WatchQuery};
 use lictor_base::platform::process::shell;
 
+use crate::error::ConfigError;
 use crate::read::{self, Diagnostics};
 use crate::schema::keys::{discarded_key, supported_key};
 use crate::schema::{self, InputOrigin, KeyMatching, Schema, SchemaType, ignore_reason as reason};
@@ -18,13 +19,21 @@ pub(crate) fn read_watches(
     diagnostics: &mut Diagnostics,
     root: &ConfigValue,
 ) -> Vec<WatchDefinition> {
-    let read = |object: &ConfigValue| {
-        let warn = |text: &String| {
-            diagnostics.warn(&object.location, format!("this watch is ignored: {text}"));
-        };
-        parse_watch(object).inspect_err(warn).ok()
-    };
-    read::get_list(root, "watches").iter().filter_map(read).collect()
+    let mut watches = Vec::new();
+    for object in read::get_list(root, "watches") {
+        match parse_watch(object) {
+            Ok(watch) => watches.push(watch),
+            Err(text) if MESH_TYPES.contains(&read::get_str(object, "type")) => {
+                diagnostics.warn(&object.location, format!("this watch is ignored: {text}"));
+            }
+            Err(text) => {
+                let error =
+                    ConfigError::at(&object.location, format!("this watch is invalid: {text}"));
+                diagnostics.skipped_definitions.push(error);
+            }
+        }
+    }
+    watches
 }
 
 /// Returns a watch's display name, made of its type and target.
@@ -104,6 +113,9 @@ fn parse_http_handler(object: &ConfigValue) -> Result<(WatchHandler, Duration), 
 fn read_timeout(object: &ConfigValue) -> Option<Duration> {
     read::get_duration(object, "timeout").filter(|timeout| !timeout.is_zero())
 }
+
+const MESH_TYPES: [&str; 4] =
+    ["connect_roots", "connect_leaf", "connect_proxy_config", "agent_service"];
 
 const TARGET_KEYS: [&str; 5] = ["key", "prefix", "service", "state", "name"];
 

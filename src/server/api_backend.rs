@@ -28,7 +28,7 @@ use lictor_base::model::report::history::{HistoryExtract, HistoryQuery};
 use lictor_base::model::report::recent_changes::RecentChanges;
 use lictor_base::model::time::Now;
 use lictor_base::platform::host;
-use lictor_config::{ConfigOutline, LogLevel, ReloadOutcome, SeedAddress};
+use lictor_config::{ConfigOutline, LogLevel, ReloadCount, ReloadOutcome, SeedAddress};
 use lictor_state::acl::{Authorizer, MissingRule, TokenResolver};
 use lictor_state::catalog::archive::{ArchiveMeta, RecoverySettings};
 use lictor_state::catalog::selection::DnsProfile;
@@ -95,6 +95,7 @@ pub(crate) struct RunningAgentHandle {
     /// The current configuration as JSON.
     pub(crate) config: Arc<ArcSwap<Value>>,
     pub(crate) config_notices: Arc<ArcSwap<StatsSection>>,
+    pub(crate) reload_count: Arc<parking_lot::Mutex<ReloadCount>>,
     pub(crate) failed_watches: Arc<FailedWatches>,
     pub(crate) metrics: MetricsRecorder,
     pub(crate) reader: ViewReader,
@@ -159,6 +160,10 @@ impl OutageHistory for RunningAgentHandle {
 impl AgentBackend for RunningAgentHandle {
     fn reload_config(&self, report: ReloadReport) -> BackendFuture<'_, ReloadOutcome> {
         Box::pin(self.send_to_main_loop(move |result| MainLoopRequest::Reload(report, result)))
+    }
+
+    fn reload_count(&self) -> ReloadCount {
+        *self.reload_count.lock()
     }
 
     fn summarize_config(&self, source: OutlineSource) -> BackendFuture<'_, ConfigOutline> {

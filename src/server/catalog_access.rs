@@ -66,6 +66,8 @@ pub(crate) struct CatalogAccess {
     /// Whether this agent may write its node. A server needs no verification, because a copy of it has no
     /// leader.
     pub(crate) name_claim: tokio::sync::watch::Sender<NameClaim>,
+    /// Whether a server ignores the marks of the services and checks from files.
+    pub(crate) has_old_server: tokio::sync::watch::Sender<bool>,
     /// Opens connections to servers.
     pub(crate) dialer: TcpDialer,
 }
@@ -171,6 +173,7 @@ impl CatalogAccess {
             diagnostics,
             problems: ProblemList::default(),
             name_claim: tokio::sync::watch::Sender::new(name_claim),
+            has_old_server: tokio::sync::watch::Sender::new(false),
             dialer,
         })
     }
@@ -254,6 +257,7 @@ impl CatalogAccess {
             diagnostics,
             problems: ProblemList::default(),
             name_claim: tokio::sync::watch::Sender::new(NameClaim::Unverified),
+            has_old_server: tokio::sync::watch::Sender::new(false),
             dialer,
         }
     }

@@ -3,6 +3,7 @@
 //! | module | responsibility |
 //! |---|---|
 //! | [`mod@start`], [`mod@running`] | ordered startup; signal handling, reloads and ordered shutdown |
+//! | [`mod@accepted_files`] | records the accepted configuration files, and reports invalid ones |
 //! | [`mod@host`] | the sockets, disk and process that the simulator replaces |
 //! | [`mod@address`] | chooses the advertised address, and follows its changes |
 //! | [`mod@sockets`] | binds every socket |
@@ -35,6 +36,8 @@ mod host;
 mod address;
 
 mod running;
+
+mod accepted_files;
 
 mod api_backend;
 
@@ -190,8 +193,8 @@ async fn run_agent(
     Ok(Box::pin(running.run_until_stopped(signals, config_watcher)).await)
 }
 
-fn load_config(sources: &ConfigSources) -> Result<LoadedConfig, ServerError> {
-    Ok(lictor_config::load(sources)?.reject_disabled_script_checks()?)
+fn load_config(sources: &ConfigSources) -> Result<LoadedConfig, ConfigLoadError> {
+    lictor_config::load_at_startup(sources, |data_dir| !lictor_agent::is_first_start(data_dir))
 }
 
 /// The exit code of a Rust program whose main thread panicked.

@@ -114,6 +114,15 @@ class Rollout:
         subprocess.run([binary, *release], check=True)
         self.wait_for_addresses("pg", {"192.0.2.1"})
 
+    def verify_plans(self, binary, directory):
+        """Each server knows which instances come from files, although it has ignored that before its upgrade."""
+        empty = tempfile.mkdtemp(dir=directory)
+        nodes = [f"{agent.name}={empty}" for agent in self.agents]
+        for server in self.cluster.servers:
+            command = [binary, "plan", "-stale", f"-http-addr={server.address}:{server.http}", *nodes]
+            until(lambda it=command: b"would not change" in subprocess.run(it, capture_output=True).stdout,
+                  f"a plan at {server.name}")
+
     def replace(self, agent, binary):
         agent.shut_down(PATIENCE)
         if agent.process.returncode != 0:
@@ -251,6 +260,7 @@ def upgrade_and_roll_back(old, new, seed, directory):
         rollout.change_servers(servers, old, "old")
         rollout.change_client_agents(old, "old")
         rollout.upgrade_with_hold(new)
+        rollout.verify_plans(new, directory)
         return rollout.finish()
 
 

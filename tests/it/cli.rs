@@ -2,6 +2,7 @@
 //!
 //! - `tests/cli/*.txt` need no agent.
 //! - `tests/cli/agent/*.txt` get the address of an agent in their environment.
+//! - `tests/cli/files/*.txt` can also change the agent's configuration directory.
 //! - `tests/cli/acl/*.txt` get an agent with ACLs enabled, and a management token.
 //!
 //! Each transcript has its own empty directory and its own agent.
@@ -40,6 +41,20 @@ mod with_an_agent {
     }
 }
 
+mod with_files {
+    /// The agent reads the directory `$CONF`, which is empty at first.
+    fn check_transcript(path: &std::path::Path) {
+        let dir = tempfile::tempdir().unwrap();
+        let agent = super::TestAgent::dev().args(["-config-dir"]).args([dir.path()]).start();
+        let [http, dns] = [agent.http, agent.dns].map(|it| it.to_string());
+        let conf = dir.path().to_str().unwrap();
+        let env = [("CONSUL_HTTP_ADDR", &*http), ("LICTOR_DNS_ADDR", &dns), ("CONF", conf)];
+        super::check_transcript(path, &env);
+    }
+
+    each_file! { "tests/cli/files", "txt", check_transcript, plan plan_failover previews }
+}
+
 mod with_tokens {
     use super::MANAGEMENT_TOKEN;
 
@@ -51,7 +66,7 @@ mod with_tokens {
     }
 
     each_file! { "tests/cli/acl", "txt", check_transcript,
-        acl audit keys login shared_maintenance templates token_update
+        acl audit keys login plan shared_maintenance templates token_update
     }
 }
 

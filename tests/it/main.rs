@@ -39,6 +39,8 @@ mod manual;
 
 mod reloads;
 
+mod service_files;
+
 mod external;
 mod kubernetes;
 

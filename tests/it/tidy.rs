@@ -90,7 +90,7 @@ const ALLOWED_IMPORTS: &[(&str, &[&str])] = &[
             "platform",
         ],
     ),
-    ("config", &["model", "platform", "acl", "zone", "signer", "catalog"]),
+    ("config", &["model", "platform", "durable", "acl", "zone", "responder", "signer", "catalog"]),
     (
         "api",
         &[

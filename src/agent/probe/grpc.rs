@@ -4,6 +4,7 @@
 //! hand. In protobuf's wire format, each value is preceded by the varint `field << 3 | type`. Error
 //! messages match those of Go's gRPC client, which Consul reports.
 
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -64,7 +65,13 @@ async fn fetch_serving_status(
 
 fn build_request(target: &Http2Target<'_>, time_limit: Duration) -> Result<Request<()>, String> {
     let scheme = if target.tls.is_some() { "https" } else { "http" };
-    let url = format!("{scheme}://{}/grpc.health.v1.Health/Check", target.address);
+    // Like Go's client, name the expected server, by which a proxy may route the request.
+    let server_name = target.tls.and_then(|tls| tls.server_name.as_deref());
+    let authority = match server_name.filter(|name| !name.is_empty()) {
+        Some(name) if name.parse::<Ipv6Addr>().is_ok() => format!("[{name}]"),
+        name => name.unwrap_or(target.address).to_owned(),
+    };
+    let url = format!("{scheme}://{authority}/grpc.health.v1.Health/Check");
     Request::post(&*NormalizedUrl::new(&url).url)
         .header("te", "trailers")
         .header("content-type", "application/grpc")
@@ -74,7 +81,7 @@ fn build_request(target: &Http2Target<'_>, time_limit: Duration) -> Result<Reque
         .header("grpc-timeout", format!("{}m", time_limit.as_millis().min(99_999_999)))
         .body(())
         .map_err(|error| {
-            format_rpc_error(13, &format!("invalid gRPC address `{}`: {error}", target.address))
+            format_rpc_error(13, &format!("invalid gRPC address `{authority}`: {error}"))
         })
 }
 

@@ -65,7 +65,7 @@ use crate::maintenance::is_service_maintenance_check;
 use crate::sync::withhold::{
     RemovalFilter, awaits_new_address, is_registration_withheld, mark_retained_result,
 };
-use crate::{LocalCheck, LocalView};
+use crate::{DefinitionSource, LocalCheck, LocalView};
 
 /// The local state that the catalog should match.
 #[derive(Clone, Copy, Debug)]
@@ -76,6 +76,17 @@ pub(crate) struct DesiredState<'a> {
     /// Checks whose changed output has been deferred long enough and must be synced now, even if
     /// their status is unchanged.
     pub(crate) outputs_due: &'a BTreeSet<CheckId>,
+    pub(crate) marks: FileMarks,
+}
+
+/// Whether the marks of the services and checks from files cause writes. Every write includes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FileMarks {
+    /// A server ignores the marks, so writing them again would not end a difference.
+    Ignore,
+    Compare,
+    /// The last such server has been upgraded. It lacks the marks even if the agent's view has them.
+    Rewrite,
 }
 
 /// The commands that bring the catalog in sync with the local state.
@@ -278,9 +289,17 @@ pub(crate) fn plan_sync(
         let tags = catalog_tags.unwrap_or(&local.definition.tags);
         let mut service = to_catalog_service(&local.definition, tags, before);
         service.locality = service.locality.or_else(|| desired.node_info.locality.clone());
+        let mark = Some(local.origin == DefinitionSource::File);
+        service.is_from_file = before.and_then(|before| before.is_from_file);
         // `service` has the same create and modify revisions as the catalog's entry, so the two
         // structs can be compared as a whole, including any fields that are added later.
-        let is_same = before.is_some_and(|before| before.eq_case_sensitive(&service));
+        let is_same = before.is_some_and(|before| before.eq_case_sensitive(&service))
+            && match desired.marks {
+                FileMarks::Ignore => true,
+                FileMarks::Compare => service.is_from_file == mark,
+                FileMarks::Rewrite => false,
+            };
+        service.is_from_file = mark;
         let is_existing = before.is_some_and(|before| before.name == service.name);
         if is_same || (is_existing && moved.contains(id)) {
             continue;
@@ -325,12 +344,23 @@ fn collect_differing_checks(
         let is_withheld =
             entry.is_some_and(|entry| is_registration_withheld(local, entry, desired.local, moved));
         let state = if is_withheld {
-            before.and_then(|before| mark_retained_result(local, before))
+            let is_retained = awaits_new_address(local, moved);
+            let before = before.filter(|it| {
+                is_retained
+                    && it.service.as_ref().map(|it| &it.id) == local.definition.service_id.as_ref()
+            });
+            before.and_then(|before| mark_retained_result(before))
         } else {
             Some(to_check_registration(local))
         };
         let Some(state) = state else { continue };
-        let comparison = before.map(|before| compare_check(before, &state, scope));
+        let needs_mark = |before: &Check| match desired.marks {
+            FileMarks::Ignore => false,
+            FileMarks::Compare => before.is_from_file != state.is_from_file,
+            FileMarks::Rewrite => before.is_from_file || state.is_from_file,
+        };
+        let comparison = before.filter(|before| !needs_mark(before));
+        let comparison = comparison.map(|before| compare_check(before, &state, scope));
         match comparison.unwrap_or(CheckComparison::Different) {
             CheckComparison::Same => continue,
             CheckComparison::OutputDiffers if !desired.outputs_due.contains(id) => {
@@ -398,6 +428,7 @@ fn encoded_size_max(check: &CheckRegistration) -> usize {
         awaits_new_address: _,
         grace: _,
         mirrors_maintenance: _,
+        is_from_file: _,
         settings,
     } = check;
     let service_id = service_id.as_ref().map_or(0, |id| id.as_str().len());
@@ -439,7 +470,16 @@ fn plan_deregistrations(
     plan.commands.extend(services.map(remove));
     let filter = RemovalFilter::new(local);
     let mut ends_node_maintenance = false;
-    for check in checks.filter(|check| !filter.is_withheld(check)) {
+    for check in checks {
+        if filter.is_needed_for_old_address(check) {
+            let marked = mark_retained_result(check).filter(|_| !check.awaits_new_address);
+            plan.commands
+                .extend(marked.map(|it| build_register_command(desired, None, None, vec![it])));
+            continue;
+        }
+        if filter.is_withheld(check) {
+            continue;
+        }
         ends_node_maintenance |= check.is_maintenance() && check.service.is_none();
         plan.final_commands.push(remove(DeregistrationTarget::Check(check.id.clone())));
     }
@@ -509,6 +549,7 @@ fn to_check_registration(local: &LocalCheck) -> CheckRegistration {
         grace: None,
         mirrors_maintenance: local.life.mirrors_maintenance
             && definition.probe.alias_target().is_some(),
+        is_from_file: local.origin == DefinitionSource::File,
         settings: definition.probe.check_settings(),
     }
 }
@@ -543,7 +584,7 @@ fn compare_check(before: &Check, after: &CheckRegistration, scope: &SyncScope) -
 }
 
 /// Upper bound on the encoded size of a check's field names, status and length prefixes.
-const CHECK_FRAME_BYTES: usize = 192;
+const CHECK_FRAME_BYTES: usize = 208;
 
 /// Upper bound on the encoded size of a check's settings, without the interval and the timeout.
 const SETTINGS_FRAME_BYTES: usize = 64;

@@ -7,7 +7,7 @@ use lictor_state::catalog::command::NodeAttributes;
 use lictor_state::catalog::{Catalog, Command};
 
 use crate::LocalView;
-use crate::sync::{DesiredState, SyncScope, plan_sync};
+use crate::sync::{DesiredState, FileMarks, SyncScope, plan_sync};
 
 impl LocalView {
     /// Returns the commands that make `catalog` match this view, in the order in which they apply.
@@ -19,7 +19,9 @@ impl LocalView {
         node_info: &NodeAttributes,
     ) -> Vec<Command> {
         let entry = catalog.node(node.folded());
-        let desired = DesiredState { node, node_info, local: self, outputs_due: &BTreeSet::new() };
+        let outputs_due = &BTreeSet::new();
+        let desired =
+            DesiredState { node, node_info, local: self, outputs_due, marks: FileMarks::Ignore };
         let plan = plan_sync(entry, &desired, &SyncScope::all_services_and_checks(entry, self));
         plan.node_registration.into_iter().chain(plan.commands).chain(plan.final_commands).collect()
     }

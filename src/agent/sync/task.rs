@@ -35,7 +35,7 @@ use crate::sync::repair::RepairSchedule;
 use crate::sync::startup::{GracePlanner, find_unverified_checks};
 use crate::sync::timer::{SyncOutcome, SyncTimer};
 use crate::sync::withdrawal::plan_withdrawals;
-use crate::sync::{AdoptedTags, DesiredState, SyncPlan, SyncScope, plan_sync};
+use crate::sync::{AdoptedTags, DesiredState, FileMarks, SyncPlan, SyncScope, plan_sync};
 use crate::task::{ActionRequest, AgentAction};
 use crate::{AgentOptions, LocalView, local};
 
@@ -79,6 +79,7 @@ pub(crate) struct CatalogSyncer {
     /// `None` until the first sync with a leader.
     pub(crate) synced_since: Option<Now>,
     pub(crate) foreign: ForeignEntries,
+    pub(crate) marks: FileMarks,
     pub(crate) log: Mutex<SyncLog>,
     pub(crate) refused: Mutex<RefusedRegistrations>,
     /// The writes that the servers refused in the latest sync. Only the timer and local changes
@@ -123,6 +124,7 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
     let mut entry = syncer.reader.register_waiter(vec![Topic::Node(syncer.options.node.clone())]);
     let mut token_change = syncer.tokens.watch_agent_tokens();
     let mut name_claim = syncer.options.name_claim.clone();
+    let mut has_old_server = syncer.options.has_old_server.clone();
     let mut is_held_back = false;
     loop {
         let mut needs_full_sync = false;
@@ -146,6 +148,7 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
                 token_change = syncer.tokens.watch_agent_tokens();
             }
             Ok(()) = name_claim.changed(), if is_held_back => needs_full_sync = true,
+            Ok(()) = has_old_server.changed() => {}
             changed = syncer.generation.changed() => if changed.is_err() { break },
             () = syncer.clock.sleep_until_deadline(next) => {}
             is_due = syncer.foreign.wait(&mut entry, syncer.clock), if repair.next_deadline().is_none() => {
@@ -158,7 +161,12 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
         let generation = *syncer.generation.borrow_and_update();
         let now = syncer.clock.now();
         let due = deferred.checks_due_for_sync(now);
-        let is_full = needs_full_sync || full_at <= now;
+        if *has_old_server.borrow_and_update() {
+            syncer.marks = FileMarks::Ignore;
+        } else if syncer.marks == FileMarks::Ignore {
+            syncer.marks = FileMarks::Rewrite;
+        }
+        let is_full = needs_full_sync || full_at <= now || syncer.marks == FileMarks::Rewrite;
         let extent = if is_full { SyncExtent::Full } else { SyncExtent::Incremental };
         name_claim.mark_unchanged();
         is_held_back = !syncer.may_write_node();
@@ -167,6 +175,9 @@ async fn sync_until_stopped(syncer: &mut CatalogSyncer, stop: &CancellationToken
             () = stop.cancelled() => break,
             compared = syncer.sync_once(&due, extent) => compared,
         };
+        if syncer.marks == FileMarks::Rewrite && compared.outcome != SyncOutcome::NoLeader {
+            syncer.marks = FileMarks::Compare;
+        }
         syncer.refused.lock().finish_sync(&syncer.options.problems);
         repair.record_sync(syncer.clock.now());
         let local = syncer.local.load();
@@ -423,7 +434,7 @@ impl CatalogSyncer {
         scope: &SyncScope,
     ) -> SyncPlan {
         let AgentOptions { node, node_info, check_update_interval, .. } = &*self.options;
-        let desired = DesiredState { node, node_info, local, outputs_due };
+        let desired = DesiredState { node, node_info, local, outputs_due, marks: self.marks };
         let plan = plan_sync(entry, &desired, scope);
         if !check_update_interval.is_zero() {
             return plan;

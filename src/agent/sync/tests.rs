@@ -17,6 +17,7 @@ use lictor_state::catalog::{Catalog, Command, View, apply};
 use super::{DesiredState, SyncPlan, SyncScope, encoded_size_max};
 use crate::fixture::{check_id, format_catalog, node, node_info, service, service_id, ttl_check};
 use crate::local::{self, ExistingChecks};
+use crate::sync::FileMarks;
 use crate::{DefinitionSource, LocalView, ScriptPolicy};
 
 fn local_view(services: Vec<ServiceDefinition>, checks: Vec<CheckDefinition>) -> LocalView {
@@ -89,8 +90,13 @@ fn check(before: &LocalView, after: &LocalView, expected: &Expect) {
         let node = node("n1");
         let node_info = node_info();
         let outputs_due = BTreeSet::new();
-        let desired =
-            DesiredState { node: &node, node_info: &node_info, local, outputs_due: &outputs_due };
+        let desired = DesiredState {
+            node: &node,
+            node_info: &node_info,
+            local,
+            outputs_due: &outputs_due,
+            marks: FileMarks::Ignore,
+        };
         let plan = plan_full_sync(&View::new(catalog.clone()), &desired);
         let rendered = format_plan(&plan);
         for command in
@@ -230,6 +236,7 @@ fn leader_owned_entries_are_not_removed() {
         node_info: &node_info,
         local: &consul,
         outputs_due: &outputs_due,
+        marks: FileMarks::Ignore,
     };
     let plan = plan_full_sync(&View::new(catalog.clone()), &by_leader);
     apply_commands(&mut catalog, plan.node_registration.into_iter().chain(plan.commands));
@@ -273,6 +280,7 @@ fn changed_node_info_is_synced_first() {
         node_info: &node_info,
         local: &local,
         outputs_due: &outputs_due,
+        marks: FileMarks::Ignore,
     };
     let plan = plan_full_sync(&View::new(catalog.clone()), &by_agent);
     assert!(plan.node_registration.is_some());
@@ -305,6 +313,7 @@ fn tag_override_preserves_catalog_tags() {
         node_info: &node_info,
         local: &local,
         outputs_due: &outputs_due,
+        marks: FileMarks::Ignore,
     };
     let plan = plan_full_sync(&View::new(catalog.clone()), &by_agent);
     let mut overridden = plan.commands.clone();
@@ -391,6 +400,7 @@ fn incremental_sync_equals_full_sync() {
                 node_info: &node_info,
                 local: &local,
                 outputs_due: &due,
+                marks: FileMarks::Ignore,
             };
             let full = plan_full_sync(&view, &desired);
             let mut plan = None;
@@ -429,8 +439,13 @@ fn incremental_scope_contains_only_changes() {
     let node = node("n1");
     let node_info = node_info();
     let due = BTreeSet::new();
-    let desired =
-        DesiredState { node: &node, node_info: &node_info, local: &local, outputs_due: &due };
+    let desired = DesiredState {
+        node: &node,
+        node_info: &node_info,
+        local: &local,
+        outputs_due: &due,
+        marks: FileMarks::Ignore,
+    };
     let mut catalog = Catalog::default();
     let plan = plan_full_sync(&View::new(catalog.clone()), &desired);
     apply_commands(&mut catalog, plan.node_registration.into_iter().chain(plan.commands));

@@ -61,40 +61,46 @@ pub(super) fn awaits_new_address(check: &LocalCheck, moved: &BTreeSet<&ServiceId
         && check.definition.service_id.as_ref().is_some_and(|id| moved.contains(id))
 }
 
-/// Returns the `stored` result with a mark, if it keeps a moved instance healthy at its old address.
-/// A deploy that waits for the instance then does not mistake it for a result from the new one.
-pub(super) fn mark_retained_result(
-    check: &LocalCheck,
-    stored: &Check,
-) -> Option<CheckRegistration> {
-    let service_id = stored.service.as_ref().map(|it| it.id.clone());
-    let is_retained = check.life.phase == Phase::Moved
-        && stored.status != HealthStatus::Critical
-        && service_id == check.definition.service_id;
-    is_retained.then(|| CheckRegistration {
+/// Returns the `stored` result of a moved instance with a mark, if it is healthy. A deploy that waits for
+/// the instance then does not mistake it for a result from the new address.
+pub(super) fn mark_retained_result(stored: &Check) -> Option<CheckRegistration> {
+    (stored.status != HealthStatus::Critical).then(|| CheckRegistration {
         name: stored.name.clone(),
         notes: stored.notes.clone(),
         output: stored.output.clone(),
-        service_id,
+        service_id: stored.service.as_ref().map(|it| it.id.clone()),
         kind: stored.kind.clone(),
         settings: stored.settings.clone(),
         awaits_new_address: true,
+        is_from_file: stored.is_from_file,
         ..CheckRegistration::new(stored.id.clone(), stored.status)
     })
 }
 
-/// Retains a failing check or a maintenance check in the catalog while the checks that take its
-/// place are pending.
+/// Retains a failing check, a maintenance check or the check of an old address in the catalog while the
+/// checks that take its place are pending.
 pub(super) struct RemovalFilter<'a> {
     local: &'a LocalView,
     /// One pending check of each owner. Computed on demand, because it
     /// takes a scan of all checks and most syncs remove none.
     pending: OnceCell<BTreeMap<Option<&'a ServiceId>, &'a LocalCheck>>,
+    /// The instances that keep their old address until a check has run.
+    moved: OnceCell<BTreeSet<&'a ServiceId>>,
 }
 
 impl<'a> RemovalFilter<'a> {
     pub(super) fn new(local: &'a LocalView) -> Self {
-        Self { local, pending: OnceCell::new() }
+        Self { local, pending: OnceCell::new(), moved: OnceCell::new() }
+    }
+
+    /// Returns whether a move has replaced the healthy `check` with one that has another ID.
+    pub(super) fn is_needed_for_old_address(&self, check: &Check) -> bool {
+        let moved = self.moved.get_or_init(|| {
+            let moved = self.local.checks.values().filter(|it| it.life.phase == Phase::Moved);
+            moved.filter_map(|it| it.definition.service_id.as_ref()).collect()
+        });
+        check.status != HealthStatus::Critical
+            && check.service.as_ref().is_some_and(|it| moved.contains(&it.id))
     }
 
     pub(super) fn is_withheld(&self, check: &Check) -> bool {

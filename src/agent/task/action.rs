@@ -15,7 +15,7 @@ use crate::probe::truncate_output;
 use crate::sync::task::Generation;
 use crate::task::authorize::LocalAuthorizer;
 use crate::task::results::PublishTo;
-use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY, warn_about_orphaned_checks};
+use crate::task::{AgentAction, AgentTask, STATES_WRITE_DELAY, report_orphaned_checks};
 use crate::{AgentError, DefinitionSource, LocalView, maintenance, store};
 
 impl AgentTask {
@@ -141,11 +141,8 @@ impl AgentTask {
                 }
             }
             AgentAction::Reload(files) => {
-                warn_about_orphaned_checks(&local::apply_file_definitions(
-                    &mut after,
-                    *files,
-                    script_policy,
-                )?);
+                let orphans = local::apply_file_definitions(&mut after, *files, script_policy)?;
+                report_orphaned_checks(&orphans, &self.options.problems);
             }
         }
         Ok(after)

@@ -26,9 +26,11 @@ use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_MAX};
 use lictor_base::model::name::{CheckId, NodeName, ServiceId};
+use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::recent_changes::{Author, ChangeRecorder};
 use lictor_base::model::time::Now;
 use lictor_base::platform::host::boot_id;
+use lictor_base::problems::{ProblemList, ProblemSource};
 use lictor_base::supervise::in_current_sim_process;
 use lictor_state::acl::{Authorizer, TokenResolver};
 use lictor_state::catalog::View;
@@ -449,11 +451,9 @@ fn restore_local_view(
     local::upsert_configured_checks(&mut view, file_checks, options.script_policy)?;
     restore_checks(&mut view, api_checks, options);
     apply_containers(&mut view, containers, &files.container_token, options);
-    warn_about_orphaned_checks(&local::upsert_configured_checks(
-        &mut view,
-        late_file_checks,
-        options.script_policy,
-    )?);
+    let orphans =
+        local::upsert_configured_checks(&mut view, late_file_checks, options.script_policy)?;
+    report_orphaned_checks(&orphans, &options.problems);
     restore_checks(&mut view, late_api_checks, options);
     for (id, state) in persisted.check_states {
         local::set_check_result(&mut view, &id, state.status, state.output);
@@ -527,14 +527,17 @@ fn restore_checks(view: &mut LocalView, checks: Vec<CheckDefinition>, options: &
     }
 }
 
-/// Logs a warning for each configured check that was skipped because its service is missing.
-fn warn_about_orphaned_checks(orphans: &[OrphanedCheck]) {
-    for OrphanedCheck { check, service } in orphans {
-        tracing::warn!(
+/// Reports the configured checks that were skipped because their service is missing.
+fn report_orphaned_checks(orphans: &[OrphanedCheck], problems: &ProblemList) {
+    let describe = |OrphanedCheck { check, service }: &OrphanedCheck| {
+        let cause = format!(
             "check `{check}` from the configuration files is skipped until the next reload: there \
              is no service `{service}` on this agent"
         );
-    }
+        let next_step = "correct its `service_id` or register the service, and run `lictor reload`";
+        AgentProblem::warning(&format!("check {check}"), &cause, next_step)
+    };
+    problems.set(ProblemSource::SkippedChecks, orphans.iter().map(describe));
 }
 
 /// Waits until an aliased node changes, or forever if `waiter` is `None`.

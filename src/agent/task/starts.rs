@@ -9,9 +9,9 @@ use std::time::Duration;
 use imbl::OrdMap;
 use lictor_base::model::check::Check;
 use lictor_base::model::definition::{CheckDefinition, Probe};
-use lictor_base::model::health::HealthStatus::Critical;
+use lictor_base::model::health::HealthStatus::{self, Critical};
 use lictor_base::model::limits::OLD_RESULT_TIME;
-use lictor_base::model::name::CheckId;
+use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::process::wall_time;
 use lictor_state::catalog::diff::diff_maps;
@@ -130,6 +130,7 @@ impl AgentTask {
         // These take a scan of all definitions, which the registration of an instance must not.
         let guards = LazyCell::new(|| find_primary_guards(&after));
         let failing = LazyCell::new(|| find_failing_owners(before));
+        let periodic_health = LazyCell::new(|| find_periodic_health(before));
         let mut ended = CheckOwners::new();
         for (_, old, new) in diff_maps(&before.checks, &after.checks) {
             // Otherwise a crash would restore the saved state of an earlier check with this ID.
@@ -148,7 +149,18 @@ impl AgentTask {
             let recent = id.and_then(|id| self.new_addresses.get(id)).filter(|it| now < it.until);
             let is_young = recent.is_some();
             let has_moved = recent.is_some_and(|it| it.is_move);
+            // A check that gets another ID in a move takes over the result for the old address.
+            let is_renamed = old.is_none() && is_periodic_check_of_moved(before, &after, new);
+            let inherited = id.filter(|_| is_renamed).and_then(|id| periodic_health.get(id));
+            let inherited = inherited.copied().filter(|it| *it != Critical);
+            if let Some(status) =
+                inherited.filter(|_| new.initial_status.is_none_or(|it| it == Critical))
+            {
+                local::set_check_result(&mut self.local, &new.id, status, String::new());
+                self.tracker.record_status(&new.id, status, now);
+            }
             let event = match old {
+                None if inherited.is_some() => StartEvent::MovedWhileHealthy,
                 Some(_) if is_healthy_move(before, &after, new) => StartEvent::MovedWhileHealthy,
                 _ if has_moved && old.is_none_or(|it| it.probe != new.probe) => StartEvent::Moved,
                 Some(_) => StartEvent::Changed,
@@ -290,15 +302,38 @@ impl AgentTask {
 /// Returns whether one request has moved an instance and its periodic check, whose result still
 /// holds for the address in the catalog.
 fn is_healthy_move(before: &LocalView, after: &LocalView, new: &CheckDefinition) -> bool {
-    let endpoint = |view: &LocalView| Some(view.services.get(new.service_id.as_ref()?)?.endpoint());
-    let is_healthy = |old: &LocalCheck| {
-        old.status != Critical
-            && matches!(old.life.phase, Phase::Settled | Phase::Starting | Phase::Moved)
-    };
-    new.probe.timing().is_some()
-        && endpoint(before).is_some_and(|old| Some(old) != endpoint(after))
+    is_periodic_check_of_moved(before, after, new)
         && (before.checks.get(&new.id))
-            .is_some_and(|old| is_healthy(old) && old.definition.probe != new.probe)
+            .is_some_and(|old| valid_status(old) != Critical && old.definition.probe != new.probe)
+}
+
+fn is_periodic_check_of_moved(
+    before: &LocalView,
+    after: &LocalView,
+    new: &CheckDefinition,
+) -> bool {
+    let endpoint = |view: &LocalView| Some(view.services.get(new.service_id.as_ref()?)?.endpoint());
+    new.probe.timing().is_some() && endpoint(before).is_some_and(|old| Some(old) != endpoint(after))
+}
+
+/// Returns the check's status, or `Critical` if that does not describe the address in the catalog.
+fn valid_status(check: &LocalCheck) -> HealthStatus {
+    match check.life.phase {
+        Phase::Settled | Phase::Starting | Phase::Moved => check.status,
+        Phase::Added | Phase::Returning | Phase::Unknown => Critical,
+    }
+}
+
+/// Returns the worst status among the periodic checks of each instance that has any.
+fn find_periodic_health(local: &LocalView) -> BTreeMap<&ServiceId, HealthStatus> {
+    let mut health = BTreeMap::new();
+    for check in local.checks.values().filter(|it| it.definition.probe.timing().is_some()) {
+        if let Some(id) = &check.definition.service_id {
+            let worst = health.entry(id).or_insert(HealthStatus::Passing);
+            *worst = HealthStatus::worst([*worst, valid_status(check)]);
+        }
+    }
+    health
 }
 
 fn find_failing_owners(local: &LocalView) -> CheckOwners {

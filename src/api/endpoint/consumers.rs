@@ -112,7 +112,7 @@ async fn list_consumers(api: Api, call: ApiCall) -> Result<Response, ApiError> {
 }
 
 /// Keeps the latest record of each consumer, which may have used several servers.
-fn merge_visible_records(
+pub(super) fn merge_visible_records(
     view: &View,
     call: &ApiCall,
     records: Vec<ConsumerRecord>,

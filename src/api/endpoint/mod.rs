@@ -45,6 +45,8 @@ pub(crate) mod maintenance;
 
 pub(crate) mod failover;
 
+pub(crate) mod plan;
+
 pub(crate) mod external;
 
 pub(crate) mod consumers;

@@ -219,6 +219,7 @@ pub(crate) fn parse_service(object: &JsonObject<'_>, node: &NodeName) -> Result<
         locality: parse_locality(object)?,
         ports,
         socket_path: socket_path.to_owned(),
+        is_from_file: None,
         create_revision: Revision(0),
         modify_revision: Revision(0),
     })
@@ -354,6 +355,7 @@ pub(crate) fn parse_check(
         awaits_new_address: false,
         grace: None,
         mirrors_maintenance: false,
+        is_from_file: false,
         settings: CheckSettings::new(
             get_str_lenient(object, "Interval"),
             get_str_lenient(object, "Timeout"),

@@ -40,7 +40,9 @@ pub(crate) fn path_ignores_invalid_token(path: &str) -> bool {
 pub(crate) const TOKEN_HEADER: HeaderName = HeaderName::from_static("x-consul-token");
 
 /// Endpoints that Consul serves regardless of the token. Some are used as agent liveness checks.
-const TOKEN_EXEMPT_PATHS: [&str; 7] = [
+const TOKEN_EXEMPT_PATHS: [&str; 8] = [
+    // A unit that reloads the agent may have an outdated token.
+    "/v1/agent/reload-count",
     // After the management token is lost, ACLs are bootstrapped again. The operator's client may
     // then still send a token that no longer exists.
     "/v1/acl/bootstrap",

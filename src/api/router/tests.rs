@@ -67,6 +67,7 @@ async fn writes_declare_their_audited_action() {
         /v1/agent/connect/authorize POST
         /v1/agent/reload PUT
         /v1/catalog/history/dismiss PUT
+        /v1/catalog/plan PUT
         /v1/config PUT
         /v1/config/ DELETE
         /v1/connect/ca/configuration PUT

@@ -68,6 +68,9 @@ pub struct Check {
     /// Whether this alias check of such a primary is critical because its target is in maintenance.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mirrors_maintenance: bool,
+    /// Whether the node's agent has this check from a configuration file. Only plans read it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_file: bool,
     /// Time of the last status change, by the clock of the node that proposed the change to Raft; 0
     /// if it was not recorded.
     #[serde(default)]

@@ -87,6 +87,9 @@ pub const BOOTSTRAP_DONE: &str = "ACL bootstrap no longer allowed";
 /// The body of the 404 response for a path without a route. Consul sends an empty body.
 pub const UNKNOWN_PATH_MESSAGE: &str = "Unknown path: `lictor help http-api` lists the endpoints";
 
+/// Ends the error for a node that a plan names, but the catalog lacks.
+pub const UNKNOWN_PLAN_NODE_SUFFIX: &str = "is not in the catalog";
+
 #[cfg(test)]
 mod tests {
     use super::*;

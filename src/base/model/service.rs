@@ -115,6 +115,10 @@ macro_rules! define_service_types {
             pub id: ServiceId,
             pub name: ServiceName,
             $($(#[$attribute])* #[serde(default)] pub $field: $type,)*
+            /// Whether the node's agent has this instance from a configuration file. `None` if no agent has
+            /// said so, or a server has ignored the field. Only plans read it.
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            pub is_from_file: Option<bool>,
             #[serde(default)]
             pub create_revision: Revision,
             #[serde(default)]
@@ -159,7 +163,7 @@ macro_rules! define_service_types {
                 let id = self.id.clone();
                 let name = self.name.clone();
                 let (create_revision, modify_revision) = Default::default();
-                Service { id, name, $($field: self.$field.clone(),)* create_revision, modify_revision }
+                Service { id, name, $($field: self.$field.clone(),)* is_from_file: None, create_revision, modify_revision }
             }
         }
     };

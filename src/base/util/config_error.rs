@@ -40,16 +40,18 @@ pub struct ConfigError {
     pub location: Option<SourceLocation>,
     pub message: String,
     pub hint: Option<String>,
+    /// The source of an earlier definition with which this one conflicts.
+    pub other_source: Option<Arc<str>>,
 }
 
 impl ConfigError {
     pub fn at(location: &SourceLocation, message: impl Into<String>) -> Self {
-        Self { location: Some(location.clone()), message: message.into(), hint: None }
+        Self { location: Some(location.clone()), ..Self::without_location(message) }
     }
 
     /// Creates an error about the merged configuration as a whole.
     pub fn without_location(message: impl Into<String>) -> Self {
-        Self { location: None, message: message.into(), hint: None }
+        Self { location: None, message: message.into(), hint: None, other_source: None }
     }
 
     #[must_use]

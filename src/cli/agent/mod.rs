@@ -42,7 +42,7 @@ pub(super) fn run(flags: Flags, server: &dyn ServerCommands) -> Result<ExitCode,
     if !flags.extra_args.is_empty() {
         return Err(too_many_args_error("0", flags.extra_args.len()));
     }
-    let mut sources = flags.sources;
+    let mut sources = ConfigSources { has_format_flag: true, ..flags.sources };
     sources.format = flags.format.as_deref().map(parse_config_format).transpose()?;
     server.run_agent(&sources)
 }

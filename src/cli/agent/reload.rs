@@ -1,12 +1,16 @@
 //! Implements `lictor reload`, which makes the agent reload its configuration as on SIGHUP, or
 //! shows what that would change.
 
+use std::time::Duration;
+
 use clap::Args;
-use lictor_config::{ConfigChange, ConfigOutline, ReloadOutcome};
+use lictor_config::{ConfigChange, ConfigOutline, ReloadCount, ReloadOutcome};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::time::Instant;
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::discovery::plan;
 use crate::error::CliError;
 use crate::output::Output;
 
@@ -27,16 +31,15 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let next: ConfigOutline =
             client.fetch_json(&config_summary_request().with_param("next", None))?;
         print_warnings(&next.warnings, output);
-        return print_config_changes(&client.fetch_json(&config_summary_request())?, &next, output);
+        let running: ConfigOutline = client.fetch_json(&config_summary_request())?;
+        print_changes(&running.diff(&next), UNCHANGED_TEXT, "A reload would apply", output)?;
+        return plan::print_preview(&client, next.definitions, output);
     }
     let request = ApiRequest::put("Error reloading", "/v1/agent/reload", vec![]);
     let request = request.with_param("changes", None).with_param("warnings", None);
     let body = match (client.fetch(&request), unit_main_process()) {
         (Err(CliError::HttpStatus { code: 403, .. }), Some(agent)) => {
-            let context = "send SIGHUP to the agent";
-            kill(agent, Signal::SIGHUP)
-                .map_err(|error| CliError::System { context, source: error.into() })?;
-            return output.print_text("ACLs deny the reload, so the agent got SIGHUP; see its log");
+            return reload_by_signal(&client, agent, output);
         }
         (body, _) => body?,
     };
@@ -54,11 +57,38 @@ pub(crate) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     }
     let applied_count = changes.iter().filter(|it| !it.is_rejection() && !it.needs_restart).count();
     output.print_text(&format!("Applied {applied_count} of {}.", changes.len()))?;
-    output.print_diagnostic(
-        "warning: a rejected zone keeps its previous contents, if any; `lictor reload -dry-run` \
-         shows all errors",
-    );
-    Ok(())
+    Err(CliError::with_hint(
+        "The agent has rejected a zone, which keeps its previous contents, if any",
+        "`lictor reload -dry-run` shows all errors",
+    ))
+}
+
+/// Sends SIGHUP, and waits for the result of a reload that begins after the call.
+fn reload_by_signal(client: &AgentClient, agent: Pid, output: &mut Output) -> Result<(), CliError> {
+    let request = ApiRequest::get("Error waiting for the reload", "/v1/agent/reload-count");
+    let before = client.fetch_json::<ReloadCount>(&request);
+    let context = "send SIGHUP to the agent";
+    kill(agent, Signal::SIGHUP)
+        .map_err(|error| CliError::System { context, source: error.into() })?;
+    // The running agent may be of the previous release, or block the endpoint.
+    let Ok(before) = before else {
+        return output.print_text("ACLs deny the reload, so the agent got SIGHUP; see its log");
+    };
+    let deadline = Instant::now() + SIGNAL_RELOAD_TIMEOUT;
+    while Instant::now() < deadline {
+        let count: ReloadCount = client.fetch_json(&request)?;
+        if count.finished <= before.started {
+            std::thread::sleep(POLL_INTERVAL);
+        } else if count.rejected {
+            return Err(CliError::with_hint(
+                "The agent has rejected the configuration, or a zone in it",
+                "its log and `lictor status` name the cause",
+            ));
+        } else {
+            return output.print_text("The agent got SIGHUP, and has reloaded its configuration");
+        }
+    }
+    Err(CliError::message("The agent got SIGHUP, but has not finished the reload; see its log"))
 }
 
 fn print_warnings(warnings: &[String], output: &mut Output) {
@@ -79,12 +109,20 @@ pub(crate) fn config_summary_request() -> ApiRequest<'static> {
     ApiRequest::get("Error reading the configuration", "/v1/agent/outline")
 }
 
+/// Prints how the `running` configuration differs from files that the agent has not read.
 pub(crate) fn print_config_changes(
     running: &ConfigOutline,
     next: &ConfigOutline,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    print_changes(&running.diff(next), "Nothing would change.", "A reload would apply", output)
+    let changes = running.diff(next);
+    // Only the agent can check settings against its flags, its identity and its certificates.
+    let prefix = if changes.iter().any(|it| it.setting_key().is_some()) {
+        "If the agent accepts these settings, a reload would apply"
+    } else {
+        "A reload would apply"
+    };
+    print_changes(&changes, UNCHANGED_TEXT, prefix, output)
 }
 
 /// Prints each change, then a summary that starts with `summary_prefix`.
@@ -106,3 +144,10 @@ fn print_changes(
         )),
     }
 }
+
+const UNCHANGED_TEXT: &str = "Nothing would change.";
+
+/// Signing large zones takes long. The packaged unit gives a reload five minutes.
+const SIGNAL_RELOAD_TIMEOUT: Duration = Duration::from_mins(4);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);

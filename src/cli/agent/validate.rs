@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
-use lictor_base::model::config::forward::ForwardConfig;
 use lictor_config::{
-    ConfigFormat, ConfigLoadError, ConfigOutline, ConfigSources, LoadedZones, SigningConfig,
+    ConfigFormat, ConfigLoadError, ConfigOutline, ConfigSources, LoadedZones, SignedZones,
     ValidatedConfig,
 };
 use lictor_dns::responder::primary::ZoneImport;
@@ -15,6 +14,7 @@ use lictor_dns::responder::primary::ZoneImport;
 use crate::ServerCommands;
 use crate::agent::reload;
 use crate::client::{AgentClient, ClientFlags};
+use crate::discovery::plan;
 use crate::error::CliError;
 use crate::output::Output;
 use crate::security::tls;
@@ -25,6 +25,9 @@ pub(crate) struct Flags {
     /// Prints nothing if all files are valid
     #[arg(long)]
     quiet: bool,
+    /// Also fails if there is a warning
+    #[arg(long)]
+    strict: bool,
     /// Also shows what would change if the running agent used these files instead of its own
     #[arg(long)]
     diff: bool,
@@ -57,54 +60,38 @@ pub(crate) fn run(
     let sources = ConfigSources {
         paths: paths.cloned().collect(),
         format: flags.config_format.as_deref().map(parse_config_format).transpose()?,
+        has_format_flag: true,
         ..ConfigSources::default()
     };
-    let mut errors = Vec::new();
-    let mut diagnostics = Vec::new();
-    let mut zones_dir = flags.zones_dir.clone();
-    let mut outline = ConfigOutline::default();
-    let mut dynamic_zones = BTreeSet::new();
-    let mut forward = ForwardConfig::default();
-    let mut signing = SigningConfig::default();
-    if !sources.paths.is_empty() {
-        match lictor_config::validate(&sources) {
-            Ok(ValidatedConfig { loaded, startup_blockers: notes }) => {
-                let warnings = loaded.warnings.iter().chain(&loaded.permission_warnings);
-                diagnostics.extend(warnings.map(|text| format!("warning: {text}")));
-                diagnostics.extend(
-                    notes.iter().map(|text| {
-                        format!("note: these files alone cannot start an agent: {text}")
-                    }),
-                );
-                // Script checks defined while scripts are disabled are only a warning here, because
-                // an agent flag may enable scripts.
-                diagnostics
-                    .extend(loaded.disabled_checks.iter().map(|error| format!("warning: {error}")));
-                let certificates = tls::certificate_expiry_warnings(&loaded.config)
-                    .map_err(tls::tls_to_cli_error)?;
-                diagnostics.extend(certificates.iter().map(|text| format!("warning: {text}")));
-                diagnostics.extend(server.describe_next_start(&loaded.config));
-                zones_dir = zones_dir.or(loaded.config.settings.zones_dir);
-                outline = loaded.outline;
-                dynamic_zones = loaded.config.dns_primary.zones;
-                forward = loaded.config.forward;
-                signing = loaded.config.dns_signing;
-            }
-            Err(error) => errors.extend(error.errors),
-        }
-    } else if zones_dir.is_none() {
+    if sources.paths.is_empty() && flags.zones_dir.is_none() {
         return Err(CliError::message("Must specify at least one config file or directory"));
     }
-    let mut loaded = zones_dir.as_deref().map_or_default(lictor_config::load_zones);
-    loaded.warn_about_forwarded_zones(&forward);
-    let signed = signing.check_zones(&mut loaded);
-    if flags.diff {
-        outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone), &signed);
+    let validated = (!sources.paths.is_empty()).then(|| lictor_config::validate(&sources));
+    let (validated, mut errors) = match validated.transpose() {
+        Ok(validated) => (validated, Vec::new()),
+        Err(error) => (None, error.errors),
+    };
+    let mut diagnostics = match &validated {
+        Some(validated) => describe_files(validated, server)?,
+        None => Vec::new(),
+    };
+    let loaded = validated.map(|it| it.loaded);
+    let config = loaded.as_ref().map(|it| &it.config);
+    let zones_dir = flags.zones_dir.as_deref().or_else(|| config?.settings.zones_dir.as_deref());
+    let mut zones = zones_dir.map_or_default(lictor_config::load_zones);
+    let mut signed = SignedZones::default();
+    if let Some(config) = config {
+        zones.warn_about_forwarded_zones(&config.forward);
+        signed = config.dns_signing.check_zones(&mut zones);
     }
-    errors.extend(loaded.errors().cloned());
-    diagnostics.extend(loaded.warnings.iter().map(|warning| format!("warning: {warning}")));
-    diagnostics.extend(describe_zone_file_imports(&loaded, &dynamic_zones));
-    if !flags.quiet {
+    errors.extend(zones.errors().cloned());
+    diagnostics.extend(zones.warnings.iter().map(|warning| format!("warning: {warning}")));
+    diagnostics.extend(
+        config.map_or_default(|it| describe_zone_file_imports(&zones, &it.dns_primary.zones)),
+    );
+    let fails_on_warnings =
+        flags.strict && diagnostics.iter().any(|it| it.starts_with("warning: "));
+    if !flags.quiet || fails_on_warnings {
         for remark in diagnostics {
             output.print_diagnostic(&remark);
         }
@@ -112,13 +99,47 @@ pub(crate) fn run(
     if !errors.is_empty() {
         return Err(CliError::Config(ConfigLoadError { errors }));
     }
+    if fails_on_warnings {
+        return Err(CliError::message("The files have warnings, which -strict does not allow"));
+    }
     if flags.diff {
-        let mut running: ConfigOutline = AgentClient::new(&flags.client, output)?
-            .fetch_json(&reload::config_summary_request())?;
-        running.retain_settings_or_zones(!sources.paths.is_empty(), zones_dir.is_some());
+        let mut outline = loaded.as_ref().map_or_default(|it| it.outline.clone());
+        outline.add_zones(zones.zones.iter().map(|(_, zone)| zone), &signed);
+        let client = AgentClient::new(&flags.client, output)?;
+        let mut running: ConfigOutline = client.fetch_json(&reload::config_summary_request())?;
+        running.retain_settings_or_zones(loaded.is_some(), zones_dir.is_some());
+        let errors = loaded.as_ref().map_or_default(|it| running.find_rejections(it));
+        if !errors.is_empty() {
+            output.print_diagnostic("The running agent would reject these files:");
+            return Err(CliError::Config(ConfigLoadError { errors }));
+        }
         reload::print_config_changes(&running, &outline, output)?;
+        if let Some(loaded) = &loaded {
+            plan::print_preview(&client, Some(loaded.to_node_files()), output)?;
+        }
     }
     if flags.quiet { Ok(()) } else { output.print_text("Configuration is valid!") }
+}
+
+/// Returns the warnings and notes about valid configuration files.
+fn describe_files(
+    ValidatedConfig { loaded, startup_blockers }: &ValidatedConfig,
+    server: &dyn ServerCommands,
+) -> Result<Vec<String>, CliError> {
+    let to_warning = |text: &String| format!("warning: {text}");
+    let empty_files = loaded.files.warn_about_empty_files();
+    let warnings = loaded.warnings.iter().chain(&empty_files).chain(&loaded.permission_warnings);
+    let mut lines: Vec<_> = warnings.map(to_warning).collect();
+    let to_note = |text| format!("note: these files alone cannot start an agent: {text}");
+    lines.extend(startup_blockers.iter().map(to_note));
+    // Script checks defined while scripts are disabled are only a warning here, because an agent flag
+    // may enable scripts.
+    lines.extend(loaded.disabled_checks.iter().map(|error| format!("warning: {error}")));
+    let certificates =
+        tls::certificate_expiry_warnings(&loaded.config).map_err(tls::tls_to_cli_error)?;
+    lines.extend(certificates.iter().map(to_warning));
+    lines.extend(server.describe_next_start(&loaded.config));
+    Ok(lines)
 }
 
 /// Returns a message for each zone file whose zone is also listed in `dns_zones`: a note that a

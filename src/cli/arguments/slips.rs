@@ -82,7 +82,7 @@ impl<'a> SlipGuard<'a> {
 }
 
 /// The last words of the commands that only read. `status -dismiss` fails for an empty name.
-const READ_ONLY_VERBS: [&str; 34] = [
+const READ_ONLY_VERBS: [&str; 35] = [
     "audit",
     "check",
     "compare",
@@ -103,6 +103,7 @@ const READ_ONLY_VERBS: [&str; 34] = [
     "members",
     "missing",
     "monitor",
+    "plan",
     "preview",
     "read",
     "replaced",

@@ -234,6 +234,10 @@ impl AgentClient {
         self.block_on(self.send(request))?.into_body(request.context)
     }
 
+    pub(super) fn allows_stale(&self) -> bool {
+        self.stale
+    }
+
     /// Refuses a `-datacenter` other than the agent's, for an action that would ignore the flag.
     /// The check needs `agent:read`.
     pub(super) fn require_local_datacenter(&self) -> Result<(), CliError> {

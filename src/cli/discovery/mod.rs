@@ -5,5 +5,7 @@ pub(crate) mod consumers;
 pub(crate) mod failover;
 pub(crate) mod maint;
 pub(crate) mod notices;
+pub(crate) mod plan;
+
 pub(crate) mod services;
 pub(crate) mod status;

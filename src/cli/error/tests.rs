@@ -38,6 +38,7 @@ fn file_names_are_escaped_on_a_terminal() {
     let source = "a\nFORGED \u{1b}[31m.json".into();
     let location = Some(SourceLocation { source, line: 1, column: 2 });
     let config_error = lictor_base::util::config_error::ConfigError {
+        other_source: None,
         location,
         message: "wrong".to_owned(),
         hint: None,

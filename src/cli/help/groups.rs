@@ -18,7 +18,7 @@ pub(crate) fn with_command_groups(root: clap::Command) -> clap::Command {
 
 /// The headings of `lictor help` and their commands, in display order.
 pub(super) const COMMAND_GROUPS: &[(&str, &[&str])] = &[
-    ("Run an agent", &["agent", "dev", "validate", "reload", "leave"]),
+    ("Run an agent", &["agent", "dev", "validate", "plan", "reload", "leave"]),
     (
         "Inspect and troubleshoot",
         &["status", "members", "catalog", "dig", "resolver", "monitor", "info", "rtt", "debug"],

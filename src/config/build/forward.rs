@@ -107,7 +107,7 @@ fn parse_forwarded_apex(
     // These would be valid labels, but are the notations of other resolvers, and would match nothing.
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./".contains(it);
     let is_network = text.split('/').next().is_some_and(|it| it.parse::<IpAddr>().is_ok())
-        || text.chars().all(|it| it.is_ascii_digit() || it == '.');
+        || (text.contains('.') && text.chars().all(|it| it.is_ascii_digit() || it == '.'));
     if is_network {
         return refuse(
             "it is not a domain name",

@@ -4,6 +4,8 @@ mod dns;
 
 mod forward;
 
+pub(crate) mod definitions;
+
 mod autopilot;
 mod external_checks;
 
@@ -11,23 +13,20 @@ mod failure_timeout;
 
 pub(crate) mod roles;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use lictor_base::model::config::request_rates::{RateLimitMode, RequestRate, RequestRates};
-use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::limits::{CHECK_OUTPUT_SETTING_MAX, KV_VALUE_SETTING_MAX, TXN_SETTING_MAX};
 use lictor_base::model::meta;
-use lictor_base::model::name::{CheckId, Datacenter, NodeName, ServiceId};
+use lictor_base::model::name::{Datacenter, NodeName};
 
 use crate::acl;
 use crate::config::Config;
 use crate::containers;
-use crate::definition::check::{self, CheckContext};
 use crate::definition::service;
 use crate::dns::{primary, signing};
-use crate::error::{ConfigError, SourceLocation};
+use crate::error::ConfigError;
 use crate::kubernetes;
 use crate::log;
 use crate::network;
@@ -74,7 +73,7 @@ pub(crate) fn build_config(
     config.prometheus_retention_time = telemetry::read_prometheus_retention(diagnostics, root);
     config.metric_names = telemetry::read_metric_prefix_and_filters(diagnostics, root);
     config.statsd = telemetry::read_statsd(root);
-    read_services_and_checks(diagnostics, root, &mut config);
+    definitions::read_services_and_checks(diagnostics, root, &mut config);
     config.containers = containers::read_container_config(diagnostics, root);
     external_checks::apply(diagnostics, root, &mut config);
     config.kubernetes = kubernetes::read_kubernetes_clusters(diagnostics, root);
@@ -255,134 +254,6 @@ fn read_request_rates(diagnostics: &mut Diagnostics, block: &ConfigValue) -> Req
     }
 }
 
-fn read_services_and_checks(
-    diagnostics: &mut Diagnostics,
-    root: &ConfigValue,
-    config: &mut Config,
-) {
-    let mut service_locations: BTreeMap<ServiceId, SourceLocation> = BTreeMap::new();
-    let mut check_locations: BTreeMap<CheckId, SourceLocation> = BTreeMap::new();
-    for item in read::get_list(root, "services") {
-        let Some(definition) = service::read_service(diagnostics, item) else { continue };
-        let previous = service_locations.insert(definition.id.clone(), item.location.clone());
-        let kind = format!("service `{}`", definition.id);
-        report_if_defined_twice(diagnostics, &kind, previous.as_ref(), &item.location);
-        for check in &definition.checks {
-            let previous = check_locations.insert(check.id.clone(), item.location.clone());
-            // Skip a duplicate check ID within the same service definition, because `read_service`
-            // has already reported it.
-            let previous = previous.filter(|location| *location != item.location);
-            report_if_defined_twice(
-                diagnostics,
-                &format!("check `{}`", check.id),
-                previous.as_ref(),
-                &item.location,
-            );
-            report_if_script_disabled(diagnostics, config, check, &item.location);
-        }
-        config.address_templates.record_service(&definition.id, item);
-        config.services.push(definition);
-    }
-    let service_files: BTreeSet<_> = service_locations.values().map(|it| &it.source).collect();
-    for item in read::get_list(root, "checks") {
-        let Some(definition) = check::read_check(diagnostics, item, &CheckContext::Standalone)
-        else {
-            continue;
-        };
-        let previous = check_locations.insert(definition.id.clone(), item.location.clone());
-        report_if_defined_twice(
-            diagnostics,
-            &format!("check `{}`", definition.id),
-            previous.as_ref(),
-            &item.location,
-        );
-        report_if_script_disabled(diagnostics, config, &definition, &item.location);
-        if let Some(id) = &definition.service_id
-            && !service_locations.contains_key(id.folded())
-        {
-            // A check for a service that no file defines is only a warning, because the service may
-            // have been registered over HTTP and persisted.
-            let text = format!(
-                "check `{}` refers to service `{id}`, which no file defines",
-                definition.id
-            );
-            diagnostics.warn(read::key_location(item, "service_id"), text);
-        }
-        let is_near_service = service_files.contains(&item.location.source)
-            || service_locations.contains_key(definition.id.folded());
-        if item.get("service_id").is_none() && is_near_service {
-            let text = format!(
-                "check `{}` is outside the service, so it checks the node, and its failure removes \
-                 all services from DNS; move it into the service, or set `service_id` (`\"\"` for \
-                 the node)",
-                definition.id
-            );
-            diagnostics.warn(&item.location, text);
-        }
-        config.checks.push(definition);
-    }
-    attach_checks_to_services(&mut config.services, &mut config.checks);
-}
-
-/// Adds an error to `diagnostics.disabled_checks` if the check runs a script while scripts are
-/// disabled. The configuration file is still valid, since an agent flag may enable scripts.
-fn report_if_script_disabled(
-    diagnostics: &mut Diagnostics,
-    config: &Config,
-    check: &CheckDefinition,
-    location: &SourceLocation,
-) {
-    let is_allowed =
-        config.settings.enable_script_checks || config.settings.enable_local_script_checks;
-    if is_allowed || !check.probe.runs_user_program() {
-        return;
-    }
-    let of_service = check.service_id.as_ref().map_or_default(|id| format!(" of service `{id}`"));
-    let text = format!(
-        "check `{}`{of_service} runs a program, and scripts are disabled on this agent",
-        check.id
-    );
-    let hint =
-        "set `enable_local_script_checks` to true to allow script checks in configuration files";
-    diagnostics.disabled_checks.push(ConfigError::at(location, text).with_hint(hint));
-}
-
-/// Reports that a service or check ID is defined twice, if `previous` has the location of an
-/// earlier definition.
-fn report_if_defined_twice(
-    diagnostics: &mut Diagnostics,
-    kind: &str,
-    previous: Option<&SourceLocation>,
-    location: &SourceLocation,
-) {
-    if let Some(previous) = previous {
-        let text = format!("{kind} is defined twice, first at {previous}");
-        let error = ConfigError::at(location, text).with_hint("give each definition a unique `id`");
-        diagnostics.report(error, "");
-    }
-}
-
-/// Moves each check with a `service_id` into its service, so that both are registered and removed
-/// together.
-fn attach_checks_to_services(
-    services: &mut [ServiceDefinition],
-    checks: &mut Vec<CheckDefinition>,
-) {
-    let mut by_id: BTreeMap<ServiceId, Vec<CheckDefinition>> = BTreeMap::new();
-    let mut rest = Vec::with_capacity(checks.len());
-    for check in checks.drain(..) {
-        match check.service_id.clone() {
-            Some(id) => by_id.entry(id).or_default().push(check),
-            None => rest.push(check),
-        }
-    }
-    for service in services {
-        service.checks.extend(by_id.remove(&service.id).unwrap_or_default());
-    }
-    rest.extend(by_id.into_values().flatten());
-    *checks = rest;
-}
-
 /// Validates settings that depend on each other. Error messages follow Consul's.
 fn validate_interdependent_settings(
     diagnostics: &mut Diagnostics,
@@ -413,7 +284,11 @@ fn read_cluster_settings(diagnostics: &mut Diagnostics, root: &ConfigValue, conf
     let expect = config.bootstrap_expect;
     if config.data_dir.is_none() && !config.dev {
         let error = error_at_key(root, "data_dir", "data_dir cannot be empty");
-        let hint = "set `data_dir` or `-data-dir`, or use `-dev`, which keeps nothing on disk";
+        let hint = if diagnostics.is_for_agent {
+            "set `data_dir` or `-data-dir`, or use `-dev`, which keeps nothing on disk"
+        } else {
+            "set `data_dir`"
+        };
         diagnostics.missing.push(error.with_hint(hint));
     }
     let bootstrap = read::get_bool(root, "bootstrap").unwrap_or(false);

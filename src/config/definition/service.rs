@@ -186,6 +186,11 @@ fn render_service_address_template<'a>(
 ) -> Cow<'a, str> {
     let text = read::get_str(value, "address");
     match diagnostics.origin {
+        InputOrigin::Operator
+            if diagnostics.is_for_other_host && network::template::is_template(text) =>
+        {
+            Cow::Borrowed("")
+        }
         InputOrigin::Operator => {
             let rendered = network::render_template_or_report_error(
                 diagnostics,

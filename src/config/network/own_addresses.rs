@@ -127,6 +127,10 @@ impl AddressTemplates {
         }
     }
 
+    pub(crate) fn has_service(&self, id: &ServiceId) -> bool {
+        self.0.contains_key(&AddressField::Service(id.clone()))
+    }
+
     fn record(&mut self, field: AddressField, text: &str) {
         if is_template(text) {
             self.0.insert(field, text.to_owned());

@@ -261,7 +261,11 @@ fn check_first_start(
     }
     if settings.init && !is_on("server") {
         let error = ConfigError::at(read::key_location(root, "init"), "`init` requires `server`")
-            .with_hint("set `server` or pass `-server`");
+            .with_hint(if diagnostics.is_for_agent {
+                "set `server` or pass `-server`"
+            } else {
+                "set `server`"
+            });
         match read::get_bool(root, "server") {
             Some(_) => diagnostics.report(error, ""),
             None => diagnostics.missing.push(error),

@@ -119,7 +119,7 @@ fn errors_of_all_files_are_reported_together() {
           hint: did you mean `dns`?
         missing.json: no such file or directory
         e_readme.md: the file name does not end in `.json` or `.hcl`
-          hint: rename it, or pass `-config-format json` or `hcl`
+          hint: rename it
         l_again.hcl:2:15: ports.dns: invalid port: 70000
           hint: valid ports are 0 (any free port) to 65535; -1 disables the listener
         l_again.hcl:1:9: service `web` is defined twice, first at a_good.json:1:13

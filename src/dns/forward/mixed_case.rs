@@ -48,7 +48,9 @@ impl MixedCaseDomains {
         let mut hasher = self.hasher.build_hasher();
         server.hash(&mut hasher);
         for label in name.iter().skip(1) {
-            label.iter().for_each(|octet| hasher.write_u8(octet.to_ascii_lowercase()));
+            for octet in label {
+                hasher.write_u8(octet.to_ascii_lowercase());
+            }
             hasher.write_u8(b'.');
         }
         hasher.finish()

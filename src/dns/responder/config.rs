@@ -121,7 +121,12 @@ impl ResponderConfig {
     ) -> impl Iterator<Item = &ConfiguredZone> {
         let suffixes =
             (0..=labels).map_while(|count| name.folded().get(name.suffix_offset(count)..));
-        suffixes.map_while(|suffix| self.zones.get(suffix)).flatten()
+        let look_up = |suffix| {
+            #[cfg(test)]
+            crate::zone::probes::increment();
+            self.zones.get(suffix)
+        };
+        suffixes.map_while(look_up).flatten()
     }
 
     /// Returns whether a catalog domain or a configured zone is at or below `name`.

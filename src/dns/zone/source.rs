@@ -195,6 +195,7 @@ impl SourceMap {
                 text = format!("{text} {related}");
             }
             Some(ConfigError {
+                other_source: None,
                 location: Some(locations.get(&diagnostic.mark)?.clone()),
                 message: text,
                 hint: diagnostic.hint.clone(),

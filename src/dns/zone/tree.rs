@@ -122,7 +122,7 @@ pub(crate) mod probes {
         static PROBES: Cell<usize> = const { Cell::new(0) };
     }
 
-    pub(super) fn increment() {
+    pub(crate) fn increment() {
         PROBES.set(PROBES.get() + 1);
     }
 

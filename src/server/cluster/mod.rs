@@ -323,6 +323,9 @@ impl ClusterService {
                 copied_server::refuse_copied_server(raft, pool, requests)
             });
         }
+        let pool = lan_pool.clone();
+        let has_old_server = catalog.has_old_server.clone();
+        group.spawn("old servers", || old_peers::track_old_servers(pool, has_old_server));
         let name_status = lan_pool.watch_name_status();
         let claim = catalog.name_claim.clone();
         let problems = catalog.problems.clone();

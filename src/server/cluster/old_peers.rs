@@ -1,7 +1,7 @@
 //! Refuses to work with the agents of a release before [`Release::OLDEST_SUPPORTED`].
 //!
 //! Only the gossip tag `build` distinguishes those releases. Refusing their gossip would not help,
-//! because the members of the previous release admit them.
+//! because the members of the previous release admit them. The servers of that release are only tracked.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -10,7 +10,7 @@ use std::time::Duration;
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::version::{BUILD_REVISION, Release};
 use lictor_state::cluster::RaftPeer;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::api_backend::MainLoopRequest;
@@ -59,6 +59,18 @@ pub(super) async fn refuse_old_cluster(
         drop(requests.send(MainLoopRequest::Fail(reason)).await);
     }
     std::future::pending::<()>().await;
+}
+
+/// Publishes whether a server ignores the marks of the services and checks from files.
+pub(super) async fn track_old_servers(mut pool: PoolHandle, has_old_server: watch::Sender<bool>) {
+    loop {
+        let is_old = |it: &Member| {
+            it.is_server() && it.status != MemberStatus::Left && !it.tags.has_file_marks()
+        };
+        let found = pool.members().iter().any(is_old);
+        has_old_server.send_if_modified(|it| std::mem::replace(it, found) != found);
+        pool.changed().await;
+    }
 }
 
 /// An old agent logs this text. It must contain none of `TLS_REFUSALS`.

@@ -74,7 +74,7 @@ impl ZoneFiles {
             tracing::info!("signing zones in the background");
             let rejected_apexes = rejected_apexes(&loaded);
             let unsigned = Some(Arc::new((signing, loaded)));
-            Self { zones, rejected_apexes, signing_count, unsigned, ..Self::default() }
+            Self { zones, signing_count, unsigned, rejected_apexes, ..Self::default() }
         })
         .await
     }

@@ -13,9 +13,9 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use lictor_agent::Agent;
 use lictor_api::{HttpRules, OutlineSource, ReloadReport};
 use lictor_base::accept::ConnectionLimiter;
-use lictor_base::problems::{ProblemList, ProblemSource};
+use lictor_base::problems::ProblemList;
 use lictor_base::tls::AgentTls;
-use lictor_config::{Config, ConfigOutline, ConfigSources, ReloadOutcome};
+use lictor_config::{Config, ConfigOutline, ConfigSources, ReloadCount, ReloadOutcome};
 use lictor_state::acl::Authorizer;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
@@ -32,7 +32,6 @@ use crate::dns::DnsServer;
 use crate::process::notify;
 use crate::process::pid_file::PidFile;
 use crate::running::config_watcher::ConfigWatcher;
-use crate::running::reload::failed_reload;
 use crate::start::settings::AgentIdentity;
 use crate::telemetry::log::LogHandle;
 use crate::telemetry::metrics::MetricsRecorder;
@@ -49,6 +48,9 @@ pub(crate) struct RunningAgent {
     /// The current configuration as JSON, shared with the API.
     pub(crate) debug_config: Arc<ArcSwap<Value>>,
     pub(crate) config_notices: Arc<ArcSwap<StatsSection>>,
+    /// The accepted files that define services or checks.
+    pub(crate) defining_files: Vec<String>,
+    pub(crate) reload_count: Arc<parking_lot::Mutex<ReloadCount>>,
     pub(crate) identity: AgentIdentity,
     pub(crate) requests: mpsc::Receiver<MainLoopRequest>,
     pub(crate) log_level: LogHandle,
@@ -169,17 +171,14 @@ impl RunningAgent {
                 MainLoopEvent::RenewSignatures => self.dns.renew_signatures().await,
                 MainLoopEvent::Reload(report, reply) => {
                     notify::send_reloading();
+                    self.reload_count.lock().started += 1;
                     let result = tokio::select! {
                         // A stop signal does not wait for a slow reload.
                         biased;
                         Some(signal) = signals.stop.next() => break (self.leaves_on(&signal), None),
                         result = self.reload_catching_panics(report) => result,
                     };
-                    notify::send_reloaded(&result);
-                    self.problems.set(
-                        ProblemSource::Reload,
-                        result.as_ref().err().map(|it| failed_reload(it)),
-                    );
+                    self.publish_reload_result(&result);
                     // The HTTP client may have disconnected, which does not affect the reload.
                     let _ = reply.map(|reply| reply.send(result));
                 }

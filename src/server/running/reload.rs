@@ -7,17 +7,20 @@ use imbl::ordmap::DiffItem;
 use lictor_agent::LocalView;
 use lictor_api::{OutlineSource, ReloadReport};
 use lictor_base::model::report::agent_problem::AgentProblem;
+use lictor_base::model::report::plan::NodeFiles;
+use lictor_base::problems::ProblemSource;
 use lictor_base::supervise::{catch_panic_async, spawn_blocking};
 use lictor_base::tls::AgentTls;
 use lictor_config::{
     Config, ConfigChange, ConfigLoadError, ConfigOutline, ConfigSources, LoadedConfig,
-    ReloadOutcome,
+    ReloadOutcome, ReloadRules,
 };
 
 use crate::address::{AddressMove, match_templates};
+use crate::process::notify;
 use crate::running::RunningAgent;
 use crate::start::settings;
-use crate::{certificates, clock, debug_config};
+use crate::{accepted_files, certificates, clock, debug_config};
 
 impl RunningAgent {
     /// Reloads the configuration. A panic becomes an error, so that a file that triggers a bug
@@ -28,6 +31,19 @@ impl RunningAgent {
     ) -> Result<ReloadOutcome, String> {
         let reloaded = catch_panic_async(self.reload_and_report(report)).await;
         reloaded.unwrap_or_else(|panic| Err(format!("the reload panicked: {panic}")))
+    }
+
+    /// Reports a reload's result to systemd, to `lictor status`, and to the sender of a SIGHUP.
+    pub(super) fn publish_reload_result(&self, result: &Result<ReloadOutcome, String>) {
+        notify::send_reloaded(result);
+        let problem = result.as_ref().err().map(|error| {
+            let cause = format!("the configuration was not reloaded: {error}");
+            AgentProblem::warning("configuration", &cause, "correct it and run `lictor reload`")
+        });
+        self.problems.set(ProblemSource::Reload, problem);
+        let mut count = self.reload_count.lock();
+        count.finished = count.started;
+        count.rejected = result.is_err() || !self.dns.zone_files.rejections().is_empty();
     }
 
     /// Reloads the configuration and returns the changes, if requested. They are computed as in a
@@ -54,7 +70,8 @@ impl RunningAgent {
     /// Reloads the configuration, applying either all changes or none. Returns the summary of the
     /// files, without zones.
     async fn reload(&mut self) -> Result<ConfigOutline, String> {
-        let (mut loaded, tls) = load_config_and_certificates(&self.sources, &self.config)?;
+        let (mut loaded, tls) =
+            load_config_and_certificates(&self.sources, &self.config, &self.defining_files)?;
         match_templates(&mut loaded.config, self.identity.advertised);
         for warning in &loaded.warnings {
             tracing::warn!("{warning}");
@@ -81,6 +98,9 @@ impl RunningAgent {
         self.publish_config_notices(&changes);
         self.debug_config.store(Arc::new(debug_config::to_json(&loaded.config, &self.identity)));
         self.config = loaded.config;
+        self.defining_files =
+            accepted_files::record(loaded.files, &self.config, &self.sources).await;
+        accepted_files::report(&[], &self.problems);
         self.outline.update_after_reload(loaded.outline.clone());
         log_reload(&before, &self.agent.local(), &setting_keys(&changes, false));
         if self.config.tls.settings_per_protocol().any(|files| files.cert_file.is_some()) {
@@ -136,25 +156,28 @@ impl RunningAgent {
     /// secrets and without applying anything. Runs on a blocking thread, because processing large
     /// DNS zones takes seconds.
     pub(super) async fn outline(&self, source: OutlineSource) -> Result<ConfigOutline, String> {
+        let defining_files = self.defining_files.clone();
+        if matches!(source, OutlineSource::Running) {
+            let allows_scripts = self.config.allows_scripts_in_files();
+            let mut outline = self.outline.clone();
+            outline.reload_rules = Some(ReloadRules { allows_scripts, defining_files });
+            let zones = self.dns.zone_files.clone();
+            let add_zones = move || {
+                zones.add_to_outline(&mut outline);
+                outline
+            };
+            return spawn_blocking(add_zones).await.map_err(|error| error.to_string());
+        }
         let sources = self.sources.clone();
-        let mut outline = self.outline.clone();
-        let files = self.dns.zone_files.clone();
         let running = self.config.clone();
-        let work = move || match source {
-            OutlineSource::Running => {
-                files.add_to_outline(&mut outline);
-                Ok(outline)
-            }
-            OutlineSource::Files => summarize_config_files(&sources, &running),
-        };
-        spawn_blocking(work).await.map_err(|error| error.to_string())?
+        let summarize = move || summarize_config_files(&sources, &running, &defining_files);
+        let (mut config, mut outline) =
+            spawn_blocking(summarize).await.map_err(|error| error.to_string())??;
+        self.dns.prepare_routes(&config).await.map_err(|error| error.to_string())?;
+        match_templates(&mut config, self.identity.advertised);
+        outline.definitions = Some(NodeFiles::new(&config.services, &config.checks));
+        Ok(outline)
     }
-}
-
-/// Describes a failed reload. The agent would not start with these files.
-pub(super) fn failed_reload(error: &str) -> AgentProblem {
-    let cause = format!("the configuration was not reloaded: {error}");
-    AgentProblem::warning("configuration", &cause, "correct it and run `lictor reload`")
 }
 
 /// Loads the configuration files and the certificates that they reference, and checks the keys of
@@ -162,14 +185,21 @@ pub(super) fn failed_reload(error: &str) -> AgentProblem {
 fn load_config_and_certificates(
     sources: &ConfigSources,
     running: &Config,
+    defining_files: &[String],
 ) -> Result<(LoadedConfig, AgentTls), String> {
     let loaded = lictor_config::load(sources).and_then(LoadedConfig::reject_disabled_script_checks);
     let mut loaded = loaded.map_err(|error| error.to_string())?;
+    let errors = loaded.files.find_emptied_files(|name| defining_files.iter().any(|it| it == name));
+    if !errors.is_empty() {
+        return Err(ConfigLoadError { errors }.to_string());
+    }
     if running.enrolment.is_enrolled && !loaded.config.enrolment.is_enrolled {
         return Err("the identity file is missing from the data directory".to_owned());
     }
     retain_startup_settings(&mut loaded.config, running);
-    reject_scripts_until_restart(&loaded.config)?;
+    if !running.allows_scripts_in_files() {
+        loaded.config.reject_scripts_until_restart().map_err(|error| error.to_string())?;
+    }
     loaded.config.dns_signing.check_keys().map_err(|error| error.to_string())?;
     let tls = AgentTls::new(&loaded.config.tls, settings::server_cert_names(&loaded.config));
     let tls = tls.map_err(|error| error.to_string())?;
@@ -200,27 +230,13 @@ fn retain_startup_settings(next: &mut Config, running: &Config) {
     }
 }
 
-/// Rejects script checks that the files allow, but that the running agent does not.
-fn reject_scripts_until_restart(config: &Config) -> Result<(), String> {
-    if config.settings.enable_script_checks || config.settings.enable_local_script_checks {
-        return Ok(());
-    }
-    let mut checks = config.services.iter().flat_map(|it| &it.checks).chain(&config.checks);
-    match checks.find(|check| check.probe.runs_user_program()) {
-        Some(check) => Err(format!(
-            "check `{}` runs a program, and enabling script checks needs a restart",
-            check.id
-        )),
-        None => Ok(()),
-    }
-}
-
 fn summarize_config_files(
     sources: &ConfigSources,
     running: &Config,
-) -> Result<ConfigOutline, String> {
+    defining_files: &[String],
+) -> Result<(Config, ConfigOutline), String> {
     let (LoadedConfig { config, mut outline, .. }, _) =
-        load_config_and_certificates(sources, running)?;
+        load_config_and_certificates(sources, running, defining_files)?;
     let mut loaded = config.settings.zones_dir.as_deref().map_or_default(lictor_config::load_zones);
     loaded.warn_about_forwarded_zones(&config.forward);
     let signed = config.dns_signing.check_zones(&mut loaded);
@@ -229,7 +245,7 @@ fn summarize_config_files(
     }
     outline.warnings.extend(loaded.warnings.iter().map(ToString::to_string));
     outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone), &signed);
-    Ok(outline)
+    Ok((config, outline))
 }
 
 /// Returns the keys of the changed settings that need a restart, or of those that do not.

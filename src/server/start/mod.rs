@@ -56,11 +56,11 @@ use crate::tokens::check_server_acls;
 use crate::tokens::reloader::{TokenReloader, forward_service_token};
 use crate::tokens::validity::report_invalid_tokens;
 use crate::watches::WatchSet;
-use crate::{ServerError, certificates, debug_config};
+use crate::{ServerError, accepted_files, certificates, debug_config};
 
 /// Starts an agent and reports that it is ready.
 pub(crate) async fn start(
-    LoadedConfig { mut config, outline, warnings, .. }: LoadedConfig,
+    LoadedConfig { mut config, outline, warnings, files, tolerated, .. }: LoadedConfig,
     sources: ConfigSources,
     host: &dyn Host,
 ) -> Result<RunningAgent, ServerError> {
@@ -79,9 +79,21 @@ pub(crate) async fn start(
         tracing::info!("the RPC and gossip ports listen only on loopback: {LOOPBACK_REMEDY}");
     }
     address.explanation.iter().for_each(|text| tracing::info!("{text}"));
-    let prepared =
-        PreparedAgent { config, sources, outline, identity, data_dir, sockets, tls, process };
+    // This precedes the first registration, after which clients depend on the files.
+    let defining_files = accepted_files::record(files, &config, &sources).await;
+    let prepared = PreparedAgent {
+        config,
+        sources,
+        defining_files,
+        outline,
+        identity,
+        data_dir,
+        sockets,
+        tls,
+        process,
+    };
     let running = Box::pin(start_components(prepared, address.state, host)).await?;
+    accepted_files::report(&tolerated, &running.problems);
     running.publish_config_notices(&[]);
     let RunningAgent { config, identity, .. } = &running;
     host.report_ready(config, &build_banner(config, identity, &http, &cluster));
@@ -92,6 +104,7 @@ pub(crate) async fn start(
 struct PreparedAgent {
     config: Config,
     sources: ConfigSources,
+    defining_files: Vec<String>,
     outline: ConfigOutline,
     identity: AgentIdentity,
     data_dir: Option<DataDir>,
@@ -103,7 +116,17 @@ struct PreparedAgent {
 /// Starts all components on the bound sockets, then waits until the agent is registered in the
 /// catalog.
 async fn start_components(
-    PreparedAgent { config, sources, outline, identity, data_dir, sockets, tls, process }: PreparedAgent,
+    PreparedAgent {
+        config,
+        sources,
+        defining_files,
+        outline,
+        identity,
+        data_dir,
+        sockets,
+        tls,
+        process,
+    }: PreparedAgent,
     address: AddressState,
     host: &dyn Host,
 ) -> Result<RunningAgent, ServerError> {
@@ -178,6 +201,8 @@ async fn start_components(
         config,
         debug_config: Arc::clone(&handle.config),
         config_notices: Arc::clone(&handle.config_notices),
+        defining_files,
+        reload_count: Arc::clone(&handle.reload_count),
         identity,
         requests,
         log_level,
@@ -231,6 +256,7 @@ fn build_agent_handle(
         datacenters: catalog.datacenters.clone(),
         config: Arc::new(ArcSwap::from_pointee(debug_config::to_json(config, identity))),
         config_notices: Arc::default(),
+        reload_count: Arc::default(),
         failed_watches: Arc::default(),
         metrics,
         reader: catalog.reader.clone(),

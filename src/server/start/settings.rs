@@ -83,7 +83,7 @@ pub(crate) fn build_agent_options(
     config: &Config,
     identity: &AgentIdentity,
     checks_running: CheckConcurrency,
-    CatalogAccess { dialer, problems, name_claim, .. }: &CatalogAccess,
+    CatalogAccess { dialer, problems, name_claim, has_old_server, .. }: &CatalogAccess,
     seed: u64,
 ) -> AgentOptions {
     let scripts =
@@ -97,6 +97,7 @@ pub(crate) fn build_agent_options(
         node_info: node_attributes(config, identity),
         awaits_address: identity.lost_address.is_some(),
         name_claim: name_claim.subscribe(),
+        has_old_server: has_old_server.subscribe(),
         datacenter: config.datacenter.clone(),
         data_dir: config.data_dir.clone(),
         script_policy: scripts,
@@ -179,6 +180,7 @@ pub(crate) fn build_lan_member(
         ("dc", config.datacenter.to_string()),
         ("id", identity.id.clone()),
         ("build", format!("{CONSUL_VERSION}:{BUILD_REVISION}")),
+        (MemberTags::FILE_MARKS, "1".to_owned()),
         (MemberTags::PROBLEMS, ProblemReport::EMPTY_TAG.to_owned()),
         ("segment", String::new()),
         ("vsn", "2".to_owned()),

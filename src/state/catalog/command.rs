@@ -165,6 +165,9 @@ pub struct CheckRegistration {
     /// See [`Check::mirrors_maintenance`](lictor_base::model::check::Check::mirrors_maintenance).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mirrors_maintenance: bool,
+    /// See [`Check::is_from_file`](lictor_base::model::check::Check::is_from_file).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_from_file: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<Arc<CheckSettings>>,
 }
@@ -188,6 +191,7 @@ impl CheckRegistration {
             awaits_new_address: false,
             grace: None,
             mirrors_maintenance: false,
+            is_from_file: false,
             settings: None,
         }
     }

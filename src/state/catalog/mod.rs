@@ -67,6 +67,8 @@ pub mod failover;
 
 pub mod selection;
 
+pub mod plan;
+
 mod external;
 pub mod severity;
 

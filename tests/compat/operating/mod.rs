@@ -20,6 +20,12 @@ fn cluster_maintenance_and_failovers_keep_instances_out_of_dns() {
 }
 
 #[test]
+fn plans_equal_the_answers_after_generated_changes() {
+    require_program("dig", "bind9-dnsutils");
+    run_python_tests("test_plan");
+}
+
+#[test]
 fn agents_report_history_and_missing_acl_rules() {
     run_python_tests("test_recall");
 }

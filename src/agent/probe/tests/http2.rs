@@ -317,6 +317,19 @@ async fn certificates_are_verified_unless_skipped() {
 }
 
 #[tokio::test]
+async fn grpc_check_sends_the_server_name_as_its_authority() {
+    let mut server = spawn_http2_server(Some(tls_acceptor(&[b"h2"]))).await;
+    for (name, authority) in [("api.test", "api.test"), ("2001:db8::1", "[2001:db8::1]")] {
+        let tls = ProbeTls { skip_verify: true, server_name: Some(name.to_owned()) };
+        run_probe(grpc_probe(server.address, "up", Some(tls)), 4096).await;
+        let request = server.events.recv().await.unwrap();
+        assert!(request.starts_with(&format!("POST https://{authority}/grpc.health")), "{request}");
+        // The server also reports the end of the connection.
+        server.events.recv().await;
+    }
+}
+
+#[tokio::test]
 async fn non_http2_servers_are_critical() {
     let old = spawn_http2_server(Some(tls_acceptor(&[b"http/1.1"]))).await;
     let ping = async |address: SocketAddr, tls: Option<ProbeTls>| -> ProbeResult {

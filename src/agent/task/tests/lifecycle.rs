@@ -547,6 +547,27 @@ async fn old_port_stays_until_the_first_run_at_the_new_one_ends() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn old_port_also_stays_if_the_move_renames_the_check() {
+    for definition in [web(600), primary(web(600))] {
+        for (result, expected) in [(Passing, "+++"), (Critical, "++-")] {
+            for replaces_checks in [true, false] {
+                let machine = Machine::start(definition.clone()).await;
+                machine.set_probe(Passing, 3);
+                machine.harness.prober.set_result("new", result, "");
+                let checks = service("web", vec![interval_check("new", 600)]).checks;
+                let moved = ServiceDefinition { port: 81, checks, ..definition.clone() };
+                machine.harness.agent.register_service(moved, replaces_checks).await.unwrap();
+                assert!(machine.harness.format_catalog().contains("web:80") && machine.is_moving());
+                assert_eq!(machine.observe(3).await, expected);
+                let catalog = machine.harness.format_catalog();
+                assert!(catalog.contains("web:81") && !machine.is_moving());
+                assert_eq!(catalog.contains("check c "), !replaces_checks, "{catalog}");
+            }
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn move_that_is_undone_ends_with_the_next_result() {
     let machine = Machine::start(web(600)).await;
     machine.set_probe(Passing, 3);

@@ -43,6 +43,7 @@ pub(crate) fn routes() -> Routes {
         .route("/v1/agent/members", get(list_members))
         .route("/v1/agent/maintenance", put(set_node_maintenance).audit(maintenance))
         .route("/v1/agent/reload", put(reload_config))
+        .route("/v1/agent/reload-count", get(get_reload_count))
         .route("/v1/agent/outline", get(get_config_summary))
         .route("/v1/agent/leave", put(leave_cluster).audit(membership("leave the cluster")))
         .route("/v1/agent/host", get(get_host_info))
@@ -181,6 +182,11 @@ async fn reload_config(api: Api, call: ApiCall) -> Result<Response, ApiError> {
         ReloadReport::Nothing => Ok(empty_ok_response()),
         ReloadReport::Changes => json(call.pretty, &outcome.changes),
     }
+}
+
+/// Lets the sender of a SIGHUP find out whether its reload was accepted. It needs no permission.
+async fn get_reload_count(api: Api, call: ApiCall) -> Result<Response, ApiError> {
+    json(call.pretty, &api.services.backend.reload_count())
 }
 
 /// Returns a summary of the running configuration, without secrets. With `?next`, previews a reload

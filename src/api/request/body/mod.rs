@@ -4,6 +4,7 @@ use axum::body::{Body, Bytes, HttpBody as _};
 use futures_util::StreamExt as _;
 use lictor_base::model::limits::{
     HTTP_BODIES_BUFFERED_BYTES_MAX, HTTP_BODY_BYTES_MAX, HTTP_BODY_EXEMPT_BYTES, HTTP_BODY_TIMEOUT,
+    PLAN_BODY_BYTES_MAX,
 };
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -25,6 +26,15 @@ pub(crate) async fn read_json_body_bytes(body: Body) -> Result<Bytes, ApiError> 
 pub(crate) async fn read_transaction_body(body: Body, bytes_max: usize) -> Result<Bytes, ApiError> {
     let hint = " The limit is the servers' `limits.txn_max_req_len`.";
     read_body_with_limits(&BODY_BUDGET, body, bytes_max, hint).await
+}
+
+/// Reads the request for a plan.
+///
+/// # Errors
+/// Fails like `read_json_body_bytes`, with [`PLAN_BODY_BYTES_MAX`] as the size limit.
+pub(crate) async fn read_plan_body(body: Body) -> Result<Bytes, ApiError> {
+    read_body_with_limits(&BODY_BUDGET, body, PLAN_BODY_BYTES_MAX, " Plan fewer nodes at once.")
+        .await
 }
 
 /// Reads a KV value into an allocation of its own, since the value will be stored.

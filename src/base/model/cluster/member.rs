@@ -158,8 +158,12 @@ impl MemberTags {
     /// The tag of a server that denies by default and lacks `acl.dns_reads_all`.
     pub const ACLS_DNS_TOKEN: &str = "acls_dns_token";
 
+    /// The tag of a member that marks the services and checks from files, and stores such marks.
+    pub const FILE_MARKS: &str = "marks";
+
     /// The tags that the API omits.
-    pub const INTERNAL: [&str; 5] = [
+    pub const INTERNAL: [&str; 6] = [
+        Self::FILE_MARKS,
         Self::PROBLEMS,
         Self::NOTICES,
         Self::ACLS_ALLOW,
@@ -207,6 +211,11 @@ impl MemberTags {
     #[must_use]
     pub fn has_lost_address(&self) -> bool {
         self.entries.contains_key(Self::ADDRESS_LOST)
+    }
+
+    #[must_use]
+    pub fn has_file_marks(&self) -> bool {
+        self.entries.contains_key(Self::FILE_MARKS)
     }
 
     #[must_use]

@@ -5,6 +5,9 @@ use std::time::Duration;
 /// Maximum size of a request body other than a KV value.
 pub const HTTP_BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
+/// Maximum size of the request for a plan, which has about 150 bytes for each instance.
+pub const PLAN_BODY_BYTES_MAX: usize = 16 * 1024 * 1024;
+
 /// Time that a client has to send a request's body.
 pub const HTTP_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -9,6 +9,7 @@ pub mod drain;
 pub mod explanation;
 pub mod history;
 pub mod overview;
+pub mod plan;
 pub mod problem_watch;
 pub mod recent_changes;
 pub mod severity;

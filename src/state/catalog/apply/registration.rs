@@ -188,10 +188,15 @@ fn upsert_service(
     if let Some(before) = before {
         after.create_revision = before.create_revision;
         after.modify_revision = before.modify_revision;
-        if after.eq_case_sensitive(&before) {
+        // The mark never changes `modify_revision`, so that a CAS has the same result on a server that
+        // ignores it. Only an agent sends one.
+        let mark = std::mem::replace(&mut after.is_from_file, before.is_from_file);
+        if !after.eq_case_sensitive(&before) {
+            after.modify_revision = revision;
+        } else if mark.is_none() || mark == before.is_from_file {
             return;
         }
-        after.modify_revision = revision;
+        after.is_from_file = mark.or(before.is_from_file);
         if before.name != after.name {
             changes.rows.insert(RowKey::ServiceRevision(before.name.clone()));
             changes.topics.insert(Topic::Service(before.name.clone()));
@@ -294,6 +299,7 @@ pub(super) fn register_check(
         awaits_new_address: before.as_ref().is_some_and(|before| before.awaits_new_address),
         grace_end: state.grace.map(|grace| grace_end.unwrap_or(now.after(grace))),
         mirrors_maintenance: state.mirrors_maintenance,
+        is_from_file: before.as_ref().is_some_and(|before| before.is_from_file),
         status_since: now,
         create_revision: revision,
         modify_revision: revision,
@@ -316,6 +322,7 @@ pub(super) fn register_check(
             && state.has_result == before.has_result
             && retrying_since == before.retrying_since
             && state.awaits_new_address == before.awaits_new_address
+            && state.is_from_file == before.is_from_file
             && state.settings == before.settings
         {
             return;
@@ -329,6 +336,7 @@ pub(super) fn register_check(
     after.has_result = state.has_result;
     after.retrying_since = retrying_since;
     after.awaits_new_address = state.awaits_new_address;
+    after.is_from_file = state.is_from_file;
     after.settings.clone_from(&state.settings);
     catalog.intern_check_settings(&mut after);
     store_check(catalog, revision, &Arc::new(after), changes);

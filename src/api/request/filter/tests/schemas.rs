@@ -100,6 +100,7 @@ fn sample_service(is_full: bool) -> Service {
         locality: sample_node(is_full).locality,
         ports: NamedPorts::new(is_full.then_some(port).into_iter().collect(), 0).unwrap(),
         socket_path: if is_full { "a".to_owned() } else { String::new() },
+        is_from_file: None,
         create_revision: Revision(1),
         modify_revision: Revision(2),
         ..Service::new(ServiceId::new("web1").unwrap(), ServiceName::new("web").unwrap())
@@ -124,6 +125,7 @@ fn sample_check(service: Option<CheckedService>) -> Check {
         awaits_new_address: false,
         grace_end: None,
         mirrors_maintenance: false,
+        is_from_file: false,
         status_since: Now(1),
         create_revision: Revision(1),
         modify_revision: Revision(2),

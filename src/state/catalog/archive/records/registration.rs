@@ -47,6 +47,7 @@ record!(Service {
     locality: "" as LocalityField,
     ports: "" as PortsField,
     socket_path: "" as SocketPathField,
+    is_from_file: "" as FileMarkField,
     create_revision: "CreateIndex",
     modify_revision: "ModifyIndex",
 });
@@ -117,6 +118,7 @@ impl ConsulCodec for Check {
             ("Definition", self.definition.pack()),
             ("LictorSince", self.status_since.pack()),
             ("", optional_entry("LictorHasPassed", self.has_passed_before.then_some(true.into()))),
+            ("", FileMarkField(self.is_from_file.then_some(true)).pack()),
             ("", optional_entry("LictorGraceEnd", self.grace_end.map(|it| it.pack()))),
             (
                 "",
@@ -159,6 +161,7 @@ impl ConsulCodec for Check {
             awaits_new_address: false,
             grace_end: Some(field(check, "LictorGraceEnd")?).filter(|it| *it != Now(0)),
             mirrors_maintenance: field(check, "LictorMirrorsMaintenance")?,
+            is_from_file: FileMarkField::unpack(check)?.0 == Some(true),
             status_since: field(check, "LictorSince")?,
             create_revision: field(check, "CreateIndex")?,
             modify_revision: field(check, "ModifyIndex")?,
@@ -206,6 +209,19 @@ impl ConsulCodec for PortsField {
 
     fn unpack(service: &Value) -> Result<Self, String> {
         Ok(Self(NamedPorts::new(field(service, "Ports")?, 0).unwrap_or_default()))
+    }
+}
+
+/// Whether a service or a check comes from a file. It is omitted if that is unknown.
+struct FileMarkField(Option<bool>);
+
+impl ConsulCodec for FileMarkField {
+    fn pack(&self) -> Value {
+        optional_entry("LictorFromFile", self.0.map(Value::from))
+    }
+
+    fn unpack(record: &Value) -> Result<Self, String> {
+        Ok(Self(map_entry(record, "LictorFromFile").as_bool()))
     }
 }
 
