@@ -22,7 +22,7 @@ pub(in crate::forward) struct RecursorAddresses {
     pub(in crate::forward) all: Vec<SocketAddr>,
     /// The addresses of the servers that are configured by host name.
     pub(in crate::forward) hosts: HostAddresses,
-    /// The name servers that `system` stands for, including this agent, if it is configured.
+    /// The name servers that `system` expands to, including this agent, if it is configured.
     pub(in crate::forward) system: Vec<SocketAddr>,
 }
 

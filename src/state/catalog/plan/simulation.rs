@@ -189,7 +189,7 @@ impl Simulation<'_> {
             service.address = stored.and_then(|it| it.address.clone());
             self.templated.insert(name.clone());
         }
-        // The catalog cannot tell whether the file's tags have changed, or a client has replaced them.
+        // The catalog does not show whether the file's tags have changed, or a client has replaced them.
         if let Some(stored) = stored.filter(|it| it.enable_tag_override && it.tags != service.tags)
             && service.enable_tag_override
             && (&stored.name, &stored.address, stored.port) == (name, &service.address, *port)
@@ -362,7 +362,7 @@ fn to_registration(check: &PlannedCheck, status: HealthStatus) -> CheckRegistrat
     }
 }
 
-/// Stands for the unknown address of a new node (RFC 7600 §4.8). DNS can serve it.
+/// The placeholder for the unknown address of a new node (RFC 7600 §4.8). DNS can serve it.
 pub(super) const NEW_NODE_ADDRESS: Ipv4Addr = Ipv4Addr::new(192, 0, 0, 8);
 
 /// The length of the chains of alias checks that a plan follows.
