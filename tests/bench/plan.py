@@ -39,7 +39,8 @@ def start_site(place: Place, options: argparse.Namespace) -> list[Agent]:
         numbers = range(node * INSTANCES_PER_NODE, (node + 1) * INSTANCES_PER_NODE)
         services = [{"Service": f"s{n % SERVICES}", "Port": 80, "Tags": ["v80", "blue"]} for n in numbers]
         operations = [{"Service": {"Verb": "set", "Node": f"n{node}", "Service": it}} for it in services]
-        server.put("txn", [{"Node": {"Verb": "set", "Node": {"Node": f"n{node}", "Address": "192.0.2.1"}}}, *operations])
+        machine = {"Node": f"n{node}", "Address": "192.0.2.1"}
+        server.put("txn", [{"Node": {"Verb": "set", "Node": machine}}, *operations])
     for client in clients:
         path = f"health/node/{client.name}"
         until(lambda path=path: len(server.get(path)) == INSTANCES_PER_NODE + 1, client.name)

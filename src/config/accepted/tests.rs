@@ -118,18 +118,24 @@ fn file_that_breaks_while_it_is_renamed_keeps_its_services() {
         ("db.json", DELETED),
         ("w.json", r#"{"service": {"name": "web",}}"#),
     ];
-    check(&[&[WEB, DB], &renamed, &[]], &expect![[r#"
+    check(
+        &[&[WEB, DB], &renamed, &[]],
+        &expect![[r#"
         starts with web:80
         old w.json: invalid JSON: trailing comma
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]
 fn misdirected_check_yields_to_the_accepted_version() {
-    check(&[&[WEB], &[MISDIRECTED]], &expect![[r#"
+    check(
+        &[&[WEB], &[MISDIRECTED]],
+        &expect![[r#"
         starts with web:80
         old web.hcl: check `alive` refers to `web`, which is the name of a service, but not its ID
-    "#]]);
+    "#]],
+    );
 }
 
 #[test]

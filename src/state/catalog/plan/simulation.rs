@@ -79,16 +79,20 @@ struct Simulation<'a> {
 }
 
 impl Simulation<'_> {
-    /// Removes the instances with `failback = false` whose node would no longer have their service. The
-    /// order of the reloads is unknown, and in the worst one they leave before any successor arrives.
+    /// Removes the instances with `failback = false` that leave their service without a successor on
+    /// their node. The order of the reloads is unknown, and in the worst one these leave first.
     fn remove_departing_primaries(&mut self, nodes: &BTreeMap<NodeName, NodeFiles>) {
         let mut departing = Vec::new();
         for (node, files) in nodes {
             let Some(entry) = self.planner.catalog.node(node.folded()) else { continue };
-            let names: BTreeSet<_> = files.services.iter().map(|it| &it.name).collect();
+            let new = files.services.iter().filter(|it| !entry.services.contains_key(&it.id));
+            let succeeded: BTreeSet<_> = new.map(|it| &it.name).collect();
             let by_id: BTreeMap<_, _> = files.services.iter().map(|it| (&it.id, it)).collect();
-            let stored =
-                entry.services.values().filter(|it| !it.failback.0 && !names.contains(&it.name));
+            let stored = entry.services.values().filter(|it| {
+                !it.failback.0
+                    && !succeeded.contains(&it.name)
+                    && by_id.get(&it.id).is_none_or(|new| new.name != it.name)
+            });
             departing.extend(stored.map(|it| (node, it, by_id.get(&it.id).map(|new| &new.name))));
         }
         departing.sort_by_key(|(_, service, _)| service.priority);
