@@ -105,7 +105,7 @@ class Tools(SigningTest):
         # While the file is broken, the signed version is the last good one.
         self.write("conf/a.hcl", f'zones_dir = "{self.folder}/zones"')
         self.write("zones/example.test.zone", ZONE + "www A nonsense\n")
-        server.run("reload")
+        server.run("reload", code=1)
         self.assertEqual(len(short(server.dns, "example.test", "DNSKEY")), 1)
         self.write("zones/example.test.zone", ZONE)
         server.run("reload")
@@ -221,7 +221,7 @@ class Renewal(SigningTest):
 
         # Neither an unsignable file nor a missing key stops the renewals.
         self.write("zones/example.test.zone", ZONE + "@ DNSKEY 257 3 15 AQID\n")
-        server.run("reload")
+        server.run("reload", code=1)
         until(lambda: "already signed" in server.log(), "the error in the log")
         self.shell("rm example.test.key")
         self.assertIn("no such file", server.run("reload", code=1))

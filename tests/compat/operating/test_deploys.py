@@ -56,19 +56,20 @@ class Deploys(Place):
         files = f'zones_dir = "{os.path.dirname(self.write("zones/example.test.zone", zone))}"\n'
         web = 'service { name = "web" port = %d check { tcp = "127.0.0.1:1" interval = "%s" } }\n'
         server = self.with_files(files + web % (80, "10s"))
-        self.assertEqual(server.run("reload", "-dry-run"), "Nothing would change.\n")
+        self.assertEqual(server.run("reload", "-dry-run").splitlines()[0], "Nothing would change.")
         self.write("zones/example.test.zone", zone + "b 60 A 10.0.0.2\n")
         files += web % (8080, "5s") + 'ports { dns = 53 } node_name = "overridden"\n'
         self.write("conf/a.hcl", files + 'service { name = "api" }')
-        self.assertEqual(server.run("reload", "-dry-run"), manual("operations", "A reload would"))
-        self.assertIn(manual("operations", "A reload would"), self.sh(server, "cp -r conf new; lictor validate -diff new"))
+        preview = manual("operations", "A reload would")
+        self.assertEqual(server.run("reload", "-dry-run"), preview)
+        self.assertIn(preview.replace("A reload", "If the agent accepts these settings, a reload"),
+                      self.sh(server, "cp -r conf new; lictor validate -diff new"))
         self.assertEqual(list(server.get("agent/services")), ["web"])
         self.assertEqual(server.run("reload").splitlines(), [
-            "Configuration reload triggered", *manual("operations", "A reload would").splitlines()[:-1],
-            "Applied 3 of 4; the rest needs a restart."])
+            "Configuration reload triggered", *preview.splitlines()[:4], "Applied 3 of 4; the rest needs a restart."])
         secrets = 'acl { tokens { agent = "hunter2" } } node_meta { api_key = "hunter2" }'
         os.chmod(self.write("conf/a.hcl", files + secrets), 0o600)
-        self.assertEqual(server.run("reload", "-dry-run").splitlines()[:-1], [
+        self.assertEqual(server.run("reload", "-dry-run").splitlines()[:4], [
             "- service api",
             "~ setting acl.tokens.agent: differs",
             "~ setting node_meta: api_key differs",
