@@ -13,7 +13,7 @@ SOURCES = Path(__file__).resolve().parent
 
 
 class Clients:
-    def __init__(self, test, search="."):
+    def __init__(self, test, search=None):
         """Compiles the clients into the test's directory. Warnings are errors."""
         self.test, self.directory, self.search = test, test.folder, search
         c_flags = ["-Wall", "-Wextra", "-Werror", SOURCES / "lookup.c", "-o"]
@@ -46,7 +46,8 @@ class Clients:
 
     def run(self, resolver, *command):
         """Runs a program with a resolv.conf of its own."""
-        lines = f"nameserver {resolver}\nsearch {self.search}\noptions timeout:30\n"
+        search = f"search {self.search}\n" if self.search else ""
+        lines = f"nameserver {resolver}\n{search}options timeout:30\n"
         conf = self.test.write(f"{resolver}/resolv.conf", lines)
         script = 'mount --bind "$0" /etc/resolv.conf; mount --bind nsswitch.conf /etc/nsswitch.conf; exec "$@"'
         command = ["unshare", "--mount", "sh", "-ec", script, conf, *command]
