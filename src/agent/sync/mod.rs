@@ -218,9 +218,7 @@ impl SyncScope {
 
     /// Returns the services whose new address briefly waits for a check of this scope.
     fn moved_services<'a>(&self, local: &'a LocalView) -> BTreeSet<&'a ServiceId> {
-        let checks = self.checks.iter().filter_map(|id| local.checks.get(id));
-        let moved = checks.filter(|check| check.life.phase == Phase::Moved);
-        moved.filter_map(|check| check.definition.service_id.as_ref()).collect()
+        withhold::find_moved_services(self.checks.iter().filter_map(|id| local.checks.get(id)))
     }
 
     pub(crate) fn from_checks(checks: &BTreeSet<CheckId>) -> Self {

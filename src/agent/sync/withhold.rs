@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use lictor_base::model::check::Check;
 use lictor_base::model::health::HealthStatus;
@@ -61,6 +62,14 @@ pub(super) fn awaits_new_address(check: &LocalCheck, moved: &BTreeSet<&ServiceId
         && check.definition.service_id.as_ref().is_some_and(|id| moved.contains(id))
 }
 
+/// Returns the instances whose new address waits for one of `checks`.
+pub(super) fn find_moved_services<'a>(
+    checks: impl Iterator<Item = &'a Arc<LocalCheck>>,
+) -> BTreeSet<&'a ServiceId> {
+    let moved = checks.filter(|check| check.life.phase == Phase::Moved);
+    moved.filter_map(|check| check.definition.service_id.as_ref()).collect()
+}
+
 /// Returns the `stored` result of a moved instance with a mark, if it is healthy. A deploy that waits for
 /// the instance then does not mistake it for a result from the new address.
 pub(super) fn mark_retained_result(stored: &Check) -> Option<CheckRegistration> {
@@ -95,12 +104,9 @@ impl<'a> RemovalFilter<'a> {
 
     /// Returns whether a move has replaced the healthy `check` with one that has another ID.
     pub(super) fn is_needed_for_old_address(&self, check: &Check) -> bool {
-        let moved = self.moved.get_or_init(|| {
-            let moved = self.local.checks.values().filter(|it| it.life.phase == Phase::Moved);
-            moved.filter_map(|it| it.definition.service_id.as_ref()).collect()
-        });
+        let moved = || self.moved.get_or_init(|| find_moved_services(self.local.checks.values()));
         check.status != HealthStatus::Critical
-            && check.service.as_ref().is_some_and(|it| moved.contains(&it.id))
+            && check.service.as_ref().is_some_and(|it| moved().contains(&it.id))
     }
 
     pub(super) fn is_withheld(&self, check: &Check) -> bool {

@@ -318,10 +318,7 @@ fn is_periodic_check_of_moved(
 
 /// Returns the check's status, or `Critical` if that does not describe the address in the catalog.
 fn valid_status(check: &LocalCheck) -> HealthStatus {
-    match check.life.phase {
-        Phase::Settled | Phase::Starting | Phase::Moved => check.status,
-        Phase::Added | Phase::Returning | Phase::Unknown => Critical,
-    }
+    if check.life.phase == Phase::Added { Critical } else { check.effective_status() }
 }
 
 /// Returns the worst status among the periodic checks of each instance that has any.
