@@ -214,13 +214,8 @@ impl MergedSources {
         let source: Arc<str> = Arc::from(path.display().to_string());
         let (bytes, format) = match substitutes.get(&source) {
             Some(Substitute::Nothing) => return,
-            Some(Substitute::Text(text)) => {
-                let is_json = text.trim_start().starts_with('{');
-                (
-                    Ok(text.as_bytes().to_vec()),
-                    if is_json { ConfigFormat::Json } else { ConfigFormat::Hcl },
-                )
-            }
+            // The HCL parser also reads JSON.
+            Some(Substitute::Text(text)) => (Ok(text.as_bytes().to_vec()), ConfigFormat::Hcl),
             None => (read_file_bounded(path, &source, CONFIG_FILE_BYTES_MAX), format),
         };
         let content = match bytes {
@@ -230,8 +225,7 @@ impl MergedSources {
                 FileContent::default()
             }
         };
-        let is_empty = content.text.as_ref().is_some_and(|text| text.trim().is_empty());
-        self.files.0.insert(source, ConfigFile { format, is_empty, content });
+        self.files.0.insert(source, ConfigFile { format, content });
     }
 
     fn add_bytes(&mut self, source: &Arc<str>, bytes: &[u8], format: ConfigFormat) -> FileContent {

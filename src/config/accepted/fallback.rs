@@ -74,6 +74,7 @@ pub fn load_at_startup(
         if let Some(accepted) = &accepted {
             let mut finder = SubstituteFinder {
                 files: &analysis.files,
+                removed_texts: list_removed_texts(&analysis.files, accepted),
                 accepted,
                 substitutes: &mut substitutes,
             };
@@ -106,8 +107,16 @@ fn list_errors(analysis: &ConfigAnalysis, accepted: Option<&AcceptedFiles>) -> V
     if errors.is_empty() { disabled_checks.clone() } else { errors }
 }
 
+/// Returns the texts of the accepted files that no longer exist.
+fn list_removed_texts<'a>(files: &ConfigFiles, accepted: &'a AcceptedFiles) -> Vec<&'a String> {
+    let present: BTreeSet<_> = files.0.keys().map(|name| to_record_key(name)).collect();
+    let removed = accepted.0.iter().filter(|(path, _)| !present.contains(*path));
+    removed.filter_map(|(_, old)| old.text.as_ref()).collect()
+}
+
 struct SubstituteFinder<'a> {
     files: &'a ConfigFiles,
+    removed_texts: Vec<&'a String>,
     accepted: &'a AcceptedFiles,
     substitutes: &'a mut Substitutes,
 }
@@ -148,10 +157,8 @@ impl SubstituteFinder<'_> {
     /// Returns the text of an accepted file that is gone, and that defined a name which `text` has too.
     /// Otherwise a slip during a rename would remove its services.
     fn find_renamed_file(&self, text: &str) -> Option<String> {
-        let present: BTreeSet<_> = self.files.0.keys().map(|name| to_record_key(name)).collect();
         let names = top_level_keys::list_defined_names(text);
-        let gone = self.accepted.0.iter().filter(|(path, _)| !present.contains(*path));
-        let mut texts = gone.filter_map(|(_, old)| old.text.as_ref());
+        let mut texts = self.removed_texts.iter().copied();
         let is_used = |old: &String| {
             self.substitutes.values().any(|it| matches!(it, Substitute::Text(used) if used == old))
         };

@@ -27,7 +27,6 @@ pub struct ConfigFiles(pub(crate) BTreeMap<Arc<str>, ConfigFile>);
 #[derive(Clone)]
 pub(crate) struct ConfigFile {
     pub(crate) format: ConfigFormat,
-    pub(crate) is_empty: bool,
     pub(crate) content: FileContent,
 }
 
@@ -45,6 +44,12 @@ pub(crate) struct FileContent {
 /// The stored record, by absolute path. Links are not resolved, because a deploy may change them.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct AcceptedFiles(BTreeMap<String, FileContent>);
+
+impl FileContent {
+    fn is_empty(&self) -> bool {
+        self.text.as_ref().is_some_and(|text| text.trim().is_empty())
+    }
+}
 
 impl ConfigFiles {
     /// Stores these files as the accepted ones. Only the agent's user can read the record, because a
@@ -72,7 +77,7 @@ impl ConfigFiles {
     /// Returns a warning for each empty file, for a command that does not know their history.
     #[must_use]
     pub fn warn_about_empty_files(&self) -> Vec<String> {
-        let empty = self.0.iter().filter(|(_, file)| file.is_empty);
+        let empty = self.0.iter().filter(|(_, file)| file.content.is_empty());
         let text = "the file is empty, which an agent rejects if it has defined services or checks";
         empty.map(|(name, _)| format!("{name}: {text}")).collect()
     }
@@ -80,7 +85,8 @@ impl ConfigFiles {
     /// Returns an error for each empty file that `had_definitions`. A command whose output is
     /// redirected into a file leaves it empty if it fails.
     pub fn find_emptied_files(&self, had_definitions: impl Fn(&str) -> bool) -> Vec<ConfigError> {
-        let emptied = self.0.iter().filter(|(name, file)| file.is_empty && had_definitions(name));
+        let emptied =
+            self.0.iter().filter(|(name, file)| file.content.is_empty() && had_definitions(name));
         let errors = emptied.map(|(name, file)| {
             let text = "the file is empty, but has defined services or checks until now";
             let hint = match file.format {
