@@ -22,7 +22,6 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::ReadConsistency;
 
-use crate::endpoint::plan::PLAN_PATH;
 use crate::error::ApiError;
 use crate::not_found::collapse_slashes;
 use crate::read::revocation::{
@@ -38,7 +37,7 @@ use crate::request::audit::AuditedRequest;
 use crate::request::call::{ApiCall, require_local_datacenter};
 use crate::request::params::{QueryParams, decode_percent_lossy};
 use crate::request::principal::{has_token, path_ignores_invalid_token, principal_from_head};
-use crate::request::rate::{RateClass, RequestLimiter, check_route_rate};
+use crate::request::rate::{RateClass, RequestKind, RequestLimiter, check_route_rate};
 use crate::request::rebinding::TrustedHosts;
 use crate::request::tenancy::require_default_tenant;
 use crate::request::{cross_site, unread_body};
@@ -117,7 +116,8 @@ pub(crate) fn serve_request(
     let client = caller.client.to_canonical();
     let (body, unread) = unread_body::wrap_body_for_draining(&head.headers, body);
     let is_relayed = server_relay_for_request(api, route, &head).is_some();
-    let rejection = access_restriction_error(&rules, client, &head)
+    let kind = route.methods.request_kind(&head.method);
+    let rejection = access_restriction_error(&rules, client, &head, kind)
         .or_else(|| forwarded_local_endpoint_error(route, &caller))
         .or_else(|| cross_site_write_error(&rules, &head).filter(|_| caller.agent.is_none()));
     if is_relayed
@@ -432,10 +432,7 @@ fn select_relay(
         return remote_datacenter_relay(api, route, head, caller);
     };
     let mut agent = local_agent_forwarding_info(api, caller.effective_http_rules(api));
-    if ["/v1/internal/ui/", "/v1/catalog/history", PLAN_PATH]
-        .iter()
-        .any(|it| head.uri.path().starts_with(it))
-    {
+    if route.methods.uses_dns_settings {
         add_local_dns_settings(api, &mut agent);
     }
     Some((Arc::clone(servers), agent))
@@ -506,11 +503,12 @@ pub(crate) fn access_restriction_error(
     rules: &HttpRules,
     client: IpAddr,
     head: &Parts,
+    kind: RequestKind,
 ) -> Option<ApiError> {
     if rules.is_endpoint_blocked(head.uri.path()) {
         return Some(ApiError::Forbidden("Endpoint is blocked by agent configuration"));
     }
-    if is_read_method(head) || head.uri.path() == PLAN_PATH || rules.write_networks.is_empty() {
+    if kind == RequestKind::Read || rules.write_networks.is_empty() {
         return None;
     }
     let can_write = rules.write_networks.iter().any(|network| network.contains(&client));
@@ -520,13 +518,9 @@ pub(crate) fn access_restriction_error(
 /// Rejects cross-site writes. For a forwarded request, the forwarding agent has already checked
 /// this.
 fn cross_site_write_error(rules: &HttpRules, head: &Parts) -> Option<ApiError> {
-    let is_forbidden = !is_read_method(head)
+    let is_forbidden = !head.method.is_safe()
         && cross_site::is_forbidden_cross_site_request(head, &rules.response_headers);
     is_forbidden.then_some(ApiError::Forbidden(CROSS_SITE_MESSAGE))
-}
-
-fn is_read_method(head: &Parts) -> bool {
-    [Method::GET, Method::HEAD, Method::OPTIONS].contains(&head.method)
 }
 
 /// Converts a handler panic into a 500, so that one bad request does not close its connection.

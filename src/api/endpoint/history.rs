@@ -18,7 +18,7 @@ use crate::router::{Routes, get, put};
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/catalog/history", get(get_history))
+        .route("/v1/catalog/history", get(get_history).with_dns_settings())
         .route("/v1/catalog/history/dismiss", put(dismiss))
 }
 

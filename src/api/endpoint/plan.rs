@@ -19,19 +19,15 @@ use crate::error::ApiError;
 use crate::read::blocking::read_view;
 use crate::request::body::read_plan_body;
 use crate::request::call::{ApiCall, ReadOptions};
-use crate::request::rate::{RateClass, RequestKind, check_request_rate};
 use crate::response::json_response_without_index;
 use crate::router::{Routes, put};
 
-pub(crate) const PLAN_PATH: &str = "/v1/catalog/plan";
-
 pub(crate) fn routes() -> Routes {
-    Routes::default().route(PLAN_PATH, put(plan).rate(RateClass::ByHandler))
+    Routes::default().route("/v1/catalog/plan", put(plan).read_only().with_dns_settings())
 }
 
 async fn plan(api: Api, call: ApiCall, body: Body) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
-    check_request_rate(&api, RequestKind::Read, call.route.path, call.peer)?;
     let bytes = read_plan_body(body).await?;
     let options = ReadOptions { blocking: None, ..call.parse_read_options(&api.options)? };
     read_view(&api, options, Vec::new(), View::revision).await?;

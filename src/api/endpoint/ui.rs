@@ -40,12 +40,12 @@ use crate::summary::summarize_cluster;
 
 pub(crate) fn routes() -> Routes {
     Routes::default()
-        .route("/v1/internal/ui/overview", get(get_overview).rate(Exempt))
-        .route("/v1/internal/ui/node-list", get(list_node_summaries))
-        .route("/v1/internal/ui/nodes", get(list_node_details))
-        .route("/v1/internal/ui/node/", get(get_node_details))
-        .route("/v1/internal/ui/notices", get(list_notices))
-        .route("/v1/internal/ui/services", get(list_service_summaries))
+        .route("/v1/internal/ui/overview", get(get_overview).with_dns_settings().rate(Exempt))
+        .route("/v1/internal/ui/node-list", get(list_node_summaries).with_dns_settings())
+        .route("/v1/internal/ui/nodes", get(list_node_details).with_dns_settings())
+        .route("/v1/internal/ui/node/", get(get_node_details).with_dns_settings())
+        .route("/v1/internal/ui/notices", get(list_notices).with_dns_settings())
+        .route("/v1/internal/ui/services", get(list_service_summaries).with_dns_settings())
         .route("/v1/internal/ui/service-topology/", get(get_service_topology))
         .route("/v1/internal/ui/gateway-services-nodes/", get(list_gateway_services))
 }

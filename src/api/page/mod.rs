@@ -18,6 +18,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::Api;
 use crate::request::params::decode_percent_lossy;
+use crate::request::rate::RequestKind;
 use crate::response::{budget, gzip};
 use crate::router::method_not_allowed;
 use crate::serve::access_restriction_error;
@@ -41,7 +42,7 @@ pub(crate) fn strip_api_path_prefix(api: &Api, uri: &Uri) -> Option<Uri> {
 pub(crate) async fn serve_web_ui(api: Api, request: Request, client: IpAddr) -> Response {
     let (head, _) = request.into_parts();
     let rules = api.services.rules.load_full();
-    let mut response = match access_restriction_error(&rules, client, &head) {
+    let mut response = match access_restriction_error(&rules, client, &head, RequestKind::Read) {
         Some(error) => error.into_response(),
         None => route_ui_request(&api, &head).await,
     };

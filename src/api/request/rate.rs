@@ -98,8 +98,7 @@ pub(crate) fn check_route_rate(
     {
         return Ok(());
     }
-    let kind = if method.is_safe() { RequestKind::Read } else { RequestKind::Write };
-    check_request_rate(api, kind, route.path, client)
+    check_request_rate(api, route.methods.request_kind(method), route.path, client)
 }
 
 /// Counts a request against its rate.

@@ -19,7 +19,7 @@ use crate::error::ApiError;
 use crate::not_found::{handle_unknown_path, redirect_keeping_query};
 use crate::request::audit::AuditedAction;
 use crate::request::call::ApiCall;
-use crate::request::rate::RateClass;
+use crate::request::rate::{RateClass, RequestKind};
 use crate::request::rebinding::{FOREIGN_HOST_ERROR, is_foreign_host};
 use crate::request_log::RequestLog;
 use crate::serve::serve_request;
@@ -77,6 +77,10 @@ pub(crate) struct RouteInfo {
 pub(crate) struct MethodRouter {
     endpoints: Vec<Endpoint>,
     pub rate: RateClass,
+    /// Whether the route only reads, although it needs a method with a body.
+    is_read_only: bool,
+    /// Whether the response depends on the DNS settings of the agent that received the request.
+    pub uses_dns_settings: bool,
 }
 
 /// One method of a route.
@@ -274,6 +278,18 @@ impl MethodRouter {
 
     pub(crate) fn rate(self, rate: RateClass) -> Self {
         Self { rate, ..self }
+    }
+
+    pub(crate) fn read_only(self) -> Self {
+        Self { is_read_only: true, ..self }
+    }
+
+    pub(crate) fn with_dns_settings(self) -> Self {
+        Self { uses_dns_settings: true, ..self }
+    }
+
+    pub(crate) fn request_kind(&self, method: &Method) -> RequestKind {
+        if self.is_read_only || method.is_safe() { RequestKind::Read } else { RequestKind::Write }
     }
 
     /// Declares how the audit log describes the requests for the method that was added last.

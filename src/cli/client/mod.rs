@@ -73,19 +73,28 @@ pub(super) struct ApiRequest<'a> {
     /// Query parameters, not yet percent-encoded. `None` is a parameter without a value.
     pub(super) query: Vec<(&'a str, Option<String>)>,
     pub(super) body: Vec<u8>,
+    /// Whether the request changes nothing, so that `-stale` applies to it.
+    pub(super) is_read: bool,
 }
 
 impl<'a> ApiRequest<'a> {
     pub(super) fn get(context: &'a str, path: impl Into<String>) -> Self {
-        Self { context, method: Method::GET, path: path.into(), query: vec![], body: vec![] }
+        Self { method: Method::GET, is_read: true, ..Self::put(context, path, Vec::new()) }
     }
 
     pub(super) fn put(context: &'a str, path: impl Into<String>, body: Vec<u8>) -> Self {
-        Self { context, method: Method::PUT, path: path.into(), query: vec![], body }
+        Self {
+            context,
+            method: Method::PUT,
+            path: path.into(),
+            query: vec![],
+            body,
+            is_read: false,
+        }
     }
 
     pub(super) fn delete(context: &'a str, path: impl Into<String>) -> Self {
-        Self { method: Method::DELETE, ..Self::get(context, path) }
+        Self { method: Method::DELETE, ..Self::put(context, path, Vec::new()) }
     }
 
     /// Adds a query parameter.
@@ -140,7 +149,7 @@ pub(super) struct AgentClient {
     http: reqwest::Client,
     /// The agent's address and the credentials to send.
     endpoint: endpoint::AgentEndpoint,
-    /// Whether to add `?stale` to every GET request.
+    /// Whether to add `?stale` to every read.
     stale: bool,
     datacenter: Option<String>,
     /// Whether a write has already compared `datacenter` with the agent's.
@@ -232,10 +241,6 @@ impl AgentClient {
             self.is_datacenter_checked.set(true);
         }
         self.block_on(self.send(request))?.into_body(request.context)
-    }
-
-    pub(super) fn allows_stale(&self) -> bool {
-        self.stale
     }
 
     /// Refuses a `-datacenter` other than the agent's, for an action that would ignore the flag.
@@ -452,7 +457,7 @@ impl AgentClient {
     }
 
     fn build_query_string(&self, request: &ApiRequest<'_>) -> String {
-        let stale = self.stale && request.method == Method::GET;
+        let stale = self.stale && request.is_read;
         let params = request.query.iter().map(|(name, value)| (*name, value.as_deref()));
         let common = [
             self.datacenter.as_deref().map(|datacenter| ("dc", Some(datacenter))),

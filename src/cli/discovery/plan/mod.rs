@@ -4,6 +4,7 @@
 mod render;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -32,7 +33,7 @@ pub(crate) struct Flags {
     format: OutputFormat,
     /// A file or directory of a node, by default of the agent's own
     #[arg(value_name = "[NODE=]PATH")]
-    paths: Vec<PathBuf>,
+    paths: Vec<OsString>,
     /// Connection flags.
     #[command(flatten)]
     client: ClientFlags,
@@ -89,7 +90,7 @@ pub(crate) fn print_preview(
 /// The key `None` is the node of the contacted agent.
 type PathsByNode = BTreeMap<Option<NodeName>, Vec<PathBuf>>;
 
-fn group_paths_by_node(arguments: &[PathBuf]) -> Result<PathsByNode, CliError> {
+fn group_paths_by_node(arguments: &[OsString]) -> Result<PathsByNode, CliError> {
     if arguments.is_empty() {
         return Err(CliError::with_hint(
             "Must specify at least one file or directory",
@@ -97,13 +98,16 @@ fn group_paths_by_node(arguments: &[PathBuf]) -> Result<PathsByNode, CliError> {
         ));
     }
     let mut paths = PathsByNode::new();
-    for argument in arguments {
+    for argument in arguments.iter().map(Path::new) {
+        if argument.as_os_str().is_empty() {
+            return Err(CliError::message("an argument is empty; is a shell variable unset?"));
+        }
         let parts = argument.to_str().and_then(|it| it.split_once('='));
         let (node, path) = match parts.filter(|(node, _)| !node.contains('/') && !argument.exists())
         {
             Some((node, "")) => return Err(CliError::Message(format!("`{node}=` has no path"))),
             Some((node, path)) => (Some(parse_node(node)?), Path::new(path)),
-            None => (None, argument.as_path()),
+            None => (None, argument),
         };
         paths.entry(node).or_default().push(path.to_owned());
     }
@@ -146,10 +150,8 @@ fn load_nodes(
 fn fetch_plan(client: &AgentClient, nodes: Vec<NodeFiles>) -> Result<PlanReport, CliError> {
     let body = serde_json::to_vec(&PlanRequest { nodes });
     let body = body.map_err(|error| CliError::Message(error.to_string()))?;
-    let mut request = ApiRequest::put("Error planning", "/v1/catalog/plan", body);
-    if client.allows_stale() {
-        request = request.with_param("stale", None);
-    }
+    let request =
+        ApiRequest { is_read: true, ..ApiRequest::put("Error planning", "/v1/catalog/plan", body) };
     client.fetch_json(&request).map_err(|error| match error {
         CliError::HttpStatus { code: 400, body, .. } => CliError::Message(body),
         CliError::HttpStatus { code: 404, .. } => CliError::message(TOO_OLD_MESSAGE),
