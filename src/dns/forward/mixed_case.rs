@@ -1,9 +1,10 @@
 //! Remembers the domains in which a server has resolved a name in mixed case.
 //!
 //! Some servers, such as Podman's, match their own names only in lowercase, and deny other spellings
-//! without any sign of an error. A denial is therefore confirmed in lowercase, unless the server is
-//! known to ignore case in that domain. A name's domain is its direct parent: a server that ignores
-//! case in `example.com`, because it only forwards those names, may still own `pods.example.com`.
+//! without any sign of an error. A denial is therefore confirmed in lowercase and without EDNS,
+//! unless the server is known to ignore case in that domain. A name's domain is its direct parent:
+//! a server that ignores case in `example.com`, because it only forwards those names, may still own
+//! `pods.example.com`.
 
 use std::hash::{BuildHasher as _, Hash as _, Hasher as _};
 use std::net::SocketAddr;
