@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use lictor_base::model::report::audit::{AuditRecord, AuditReport, AuditResult, AuditTime};
+use lictor_base::model::report::audit::{AuditRecord, AuditReport, AuditResult};
 use lictor_base::model::report::recent_changes::ChangeSource;
-use lictor_base::model::time::{Now, PastTime};
+use lictor_base::model::time::{Now, PastTime, Rfc3339Time};
 use lictor_base::util::terminal::escape_for_terminal;
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
@@ -124,14 +124,14 @@ fn merge_repeats(records: Vec<AuditRecord>) -> Vec<AuditRecord> {
     merged
 }
 
-fn is_today(AuditTime(time): AuditTime) -> bool {
+fn is_today(Rfc3339Time(time): Rfc3339Time) -> bool {
     let now = Now::default().after(UNIX_EPOCH.elapsed().unwrap_or_default());
     time.format_date_and_time().0 == now.format_date_and_time().0
 }
 
 /// Escapes text even in a pipe, so that a key cannot forge a record for `grep`.
 fn render_record(record: &AuditRecord, has_dates: bool) -> Vec<String> {
-    let format_time = |AuditTime(time)| match time.format_date_and_time() {
+    let format_time = |Rfc3339Time(time)| match time.format_date_and_time() {
         (date, time) if has_dates => format!("{date} {time}"),
         (_, time) => time,
     };

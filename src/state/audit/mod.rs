@@ -20,11 +20,10 @@ use lictor_base::model::limits::AUDIT_QUEUED_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::principal::Principal;
 use lictor_base::model::report::audit::{
-    AuditCaller, AuditRecord, AuditResult, AuditTime, AuditedChange, Credential, Requester,
-    StatedAuthor,
+    AuditCaller, AuditRecord, AuditResult, AuditedChange, Credential, Requester, StatedAuthor,
 };
 use lictor_base::model::report::recent_changes::{Author, ChangeSource};
-use lictor_base::model::time::Now;
+use lictor_base::model::time::{Now, Rfc3339Time};
 use lictor_base::supervise::{LogThrottle, Throttle};
 use lictor_base::util::rate::TokenBucket;
 use parking_lot::Mutex;
@@ -302,7 +301,7 @@ impl Drop for PendingAudit<'_> {
         let is_denial =
             result == AuditResult::Denied || (caller.is_none() && result != AuditResult::Ok);
         let caller = caller.unwrap_or_else(|| name_caller("unknown token"));
-        let time = AuditTime((auditor.clock)());
+        let time = Rfc3339Time((auditor.clock)());
         for DescribedChange { category, mut change, is_id_new, .. } in self.changes.drain(..) {
             if is_id_new && matches!(result, AuditResult::Denied | AuditResult::Failed) {
                 change.id = None;

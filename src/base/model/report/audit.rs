@@ -13,13 +13,13 @@ use serde::{Deserialize, Serialize};
 use crate::model::limits::AUDIT_TARGET_BYTES_MAX;
 use crate::model::name::{NodeName, ServiceName};
 use crate::model::report::recent_changes::ChangeSource;
-use crate::model::time::Now;
+use crate::model::time::{Now, Rfc3339Time};
 use crate::model::uuid_text::UuidText;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct AuditRecord {
-    pub time: AuditTime,
+    pub time: Rfc3339Time,
     /// The server that received the request.
     pub server: NodeName,
     pub caller: AuditCaller,
@@ -36,15 +36,8 @@ pub struct AuditRecord {
     /// The number of equal changes from `time` until `last_time`.
     pub count: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last_time: Option<AuditTime>,
+    pub last_time: Option<Rfc3339Time>,
 }
-
-/// A time that is serialized as RFC 3339, with milliseconds.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-#[serde(try_from = "String", into = "String")]
-pub struct AuditTime(pub Now);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -156,7 +149,7 @@ pub struct AuditReport {
     pub gaps: Vec<AuditGap>,
     /// If older records did not fit into the response, the value of `until` that returns them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next_until: Option<AuditTime>,
+    pub next_until: Option<Rfc3339Time>,
 }
 
 /// A period for which a server lacks records.
@@ -166,8 +159,8 @@ pub struct AuditGap {
     pub server: NodeName,
     pub cause: GapCause,
     /// `None` if the period has no start.
-    pub from: Option<AuditTime>,
-    pub until: AuditTime,
+    pub from: Option<Rfc3339Time>,
+    pub until: Rfc3339Time,
     /// The number of lost records, if it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
@@ -194,7 +187,7 @@ pub enum GapCause {
 
 impl AuditRecord {
     #[must_use]
-    pub fn end(&self) -> AuditTime {
+    pub fn end(&self) -> Rfc3339Time {
         self.last_time.unwrap_or(self.time)
     }
 
@@ -313,7 +306,7 @@ impl AuditGap {
     /// Creates a gap without a start.
     #[must_use]
     pub fn new(server: &NodeName, cause: GapCause, until: Now) -> Self {
-        let until = AuditTime(until);
+        let until = Rfc3339Time(until);
         Self { server: server.clone(), cause, from: None, until, count: None, category: None }
     }
 }
@@ -354,20 +347,6 @@ impl AuditResult {
             Self::Failed => "failed",
             Self::Unknown => "unknown",
         }
-    }
-}
-
-impl From<AuditTime> for String {
-    fn from(AuditTime(now): AuditTime) -> Self {
-        now.to_rfc3339_with_millis()
-    }
-}
-
-impl TryFrom<String> for AuditTime {
-    type Error = time::error::Parse;
-
-    fn try_from(text: String) -> Result<Self, Self::Error> {
-        Now::from_rfc3339(&text).map(Self)
     }
 }
 

@@ -41,6 +41,27 @@ impl Now {
     }
 }
 
+/// A time that is serialized as RFC 3339, with milliseconds.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(try_from = "String", into = "String")]
+pub struct Rfc3339Time(pub Now);
+
+impl From<Rfc3339Time> for String {
+    fn from(Rfc3339Time(now): Rfc3339Time) -> Self {
+        now.to_rfc3339_with_millis()
+    }
+}
+
+impl TryFrom<String> for Rfc3339Time {
+    type Error = time::error::Parse;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        Now::from_rfc3339(&text).map(Self)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DurationError {
     Empty,

@@ -7,20 +7,20 @@ use std::time::Duration;
 
 use lictor_base::durable::{self, Durability};
 use lictor_base::model::name::NodeName;
-use lictor_base::model::report::audit::{AuditGap, AuditTime};
-use lictor_base::model::time::Now;
+use lictor_base::model::report::audit::AuditGap;
+use lictor_base::model::time::{Now, Rfc3339Time};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct AuditIndex {
     /// The first start of this log.
-    pub(super) began: AuditTime,
+    pub(super) began: Rfc3339Time,
     /// The latest time at which the server is known to have been recording.
-    pub(super) alive: AuditTime,
+    pub(super) alive: Rfc3339Time,
     /// The latest record or gap that was deleted for its age. The retention may have been shorter
     /// then, or the clock ahead.
-    pub(super) expired: AuditTime,
+    pub(super) expired: Rfc3339Time,
     pub(super) is_closed: bool,
     /// The servers of the cluster, so that a removal is noticed.
     pub(super) servers: BTreeSet<NodeName>,
@@ -66,7 +66,7 @@ impl AuditIndex {
 
     pub(super) fn forget_gaps_before(&mut self, cutoff: Now) {
         let forgotten = self.gaps.extract_if(.., |it| it.until.0 < cutoff);
-        self.expired = forgotten.map(|it| it.until).fold(self.expired, AuditTime::max);
+        self.expired = forgotten.map(|it| it.until).fold(self.expired, Rfc3339Time::max);
     }
 }
 

@@ -9,8 +9,9 @@ use std::path::Path;
 use lictor_base::durable;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::audit::{
-    AuditCaller, AuditKind, AuditRecord, AuditResult, AuditTime, AuditedChange,
+    AuditCaller, AuditKind, AuditRecord, AuditResult, AuditedChange,
 };
+use lictor_base::model::time::Rfc3339Time;
 use serde::{Deserialize, Serialize};
 
 use crate::clock;
@@ -29,7 +30,7 @@ pub(crate) enum RecoveryKind {
 /// Notes a recovery that has just happened, for the next time that the audit log is opened.
 pub(crate) fn note_recovery(data_dir: &Path, kind: RecoveryKind) -> io::Result<()> {
     let mut recoveries = read_recoveries(data_dir)?;
-    recoveries.push((AuditTime(clock::now()), kind));
+    recoveries.push((Rfc3339Time(clock::now()), kind));
     let json = serde_json::to_vec(&recoveries)?;
     durable::write_atomically(&data_dir.join(UNRECORDED_RECOVERIES_FILE), &json)
 }
@@ -58,7 +59,7 @@ pub(super) fn load_records(data_dir: &Path, server: &NodeName) -> io::Result<Vec
     Ok(read_recoveries(data_dir)?.into_iter().map(to_record).collect())
 }
 
-fn read_recoveries(data_dir: &Path) -> io::Result<Vec<(AuditTime, RecoveryKind)>> {
+fn read_recoveries(data_dir: &Path) -> io::Result<Vec<(Rfc3339Time, RecoveryKind)>> {
     let path = data_dir.join(UNRECORDED_RECOVERIES_FILE);
     match durable::read_if_exists(&path, FILE_BYTES_MAX)? {
         Some(json) => Ok(serde_json::from_slice(&json)?),

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
-use lictor_base::model::report::audit::{AuditRecord, AuditTime};
+use lictor_base::model::report::audit::AuditRecord;
+use lictor_base::model::time::Rfc3339Time;
 
 /// Maps each recent record, without its time, to its repeats.
 #[derive(Default)]
@@ -37,7 +38,7 @@ impl RepeatCounter {
     /// Returns one record for the repeats of each change, oldest first.
     pub(super) fn take_repeats(&mut self) -> Vec<AuditRecord> {
         let mut all: Vec<_> = self.0.values_mut().filter_map(|it| it.unwritten.take()).collect();
-        all.sort_by_cached_key(|it| -> (AuditTime, String) { (it.time, it.change.to_string()) });
+        all.sort_by_cached_key(|it| -> (Rfc3339Time, String) { (it.time, it.change.to_string()) });
         all
     }
 

@@ -11,10 +11,8 @@ use std::time::Duration;
 
 use lictor_base::model::limits::AUDIT_PAGE_BYTES_MAX;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::report::audit::{
-    AuditGap, AuditQuery, AuditRecord, AuditReport, AuditTime, GapCause,
-};
-use lictor_base::model::time::Now;
+use lictor_base::model::report::audit::{AuditGap, AuditQuery, AuditRecord, AuditReport, GapCause};
+use lictor_base::model::time::{Now, Rfc3339Time};
 use lictor_state::audit::{AuditCategory, QueuedRecords, RecordSummary};
 
 use crate::diagnostics::audit::index::AuditIndex;
@@ -47,7 +45,7 @@ pub(super) struct StoreSettings {
 struct Page {
     records: Vec<(AuditRecord, usize)>,
     bytes: usize,
-    next_until: Option<AuditTime>,
+    next_until: Option<Rfc3339Time>,
 }
 
 impl AuditStore {
@@ -57,7 +55,7 @@ impl AuditStore {
             let log = SegmentedLog::new(it, settings.dir.clone(), it.share_of(bytes_max));
             (log, RepeatCounter::default())
         });
-        let started = AuditTime(settings.started);
+        let started = Rfc3339Time(settings.started);
         let index = AuditIndex { began: started, alive: started, ..AuditIndex::default() };
         let batches = Default::default();
         Self { settings, logs: logs.into(), batches, index, saved_index: None, loaded: None }
@@ -110,7 +108,7 @@ impl AuditStore {
         self.write_repeats(now);
         self.logs.iter_mut().for_each(|(_, repeats)| repeats.forget_idle());
         self.index.forget_gaps_before(now.before(self.settings.retention));
-        self.index.alive = AuditTime(now);
+        self.index.alive = Rfc3339Time(now);
     }
 
     pub(super) fn close(&mut self, now: Now) {
@@ -157,7 +155,7 @@ impl AuditStore {
         segments.sort_by_key(|(_, it)| Reverse(it.summary.last));
         let mut page = Page::default();
         for (log, segment) in segments {
-            if Some(AuditTime(segment.summary.last)) <= page.next_until {
+            if Some(Rfc3339Time(segment.summary.last)) <= page.next_until {
                 break;
             }
             let count = segment.read(|record, bytes| {
@@ -236,7 +234,7 @@ impl AuditStore {
         for (log, _) in &mut self.logs {
             while let Some(deleted) = log.delete_oldest(cutoff) {
                 if deleted.last < cutoff {
-                    self.index.expired = self.index.expired.max(AuditTime(deleted.last));
+                    self.index.expired = self.index.expired.max(Rfc3339Time(deleted.last));
                 } else {
                     let gap = self.settings.describe_loss(GapCause::Dropped, log, deleted);
                     self.index.add_gap(gap);
@@ -254,7 +252,7 @@ impl AuditStore {
 impl StoreSettings {
     fn describe_loss(&self, cause: GapCause, log: &SegmentedLog, lost: RecordSummary) -> AuditGap {
         AuditGap {
-            from: Some(AuditTime(lost.first)),
+            from: Some(Rfc3339Time(lost.first)),
             count: Some(lost.count),
             category: Some(log.category.as_str().to_owned()),
             ..AuditGap::new(&self.server, cause, lost.last)
@@ -284,7 +282,7 @@ impl Page {
         let Some(oldest) = oldest.map(|(record, _)| record.time) else { return };
         self.records.retain(|(record, _)| oldest <= record.time);
         self.bytes = self.records.iter().map(|(_, bytes)| bytes).sum();
-        self.next_until = Some(AuditTime(oldest.0.before(Duration::from_millis(1))));
+        self.next_until = Some(Rfc3339Time(oldest.0.before(Duration::from_millis(1))));
     }
 }
 

@@ -7,10 +7,10 @@ use expect_test::expect;
 use fs_err as fs;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::audit::{
-    AuditCaller, AuditKind, AuditQuery, AuditRecord, AuditReport, AuditResult, AuditTime,
-    AuditedChange, GapCause,
+    AuditCaller, AuditKind, AuditQuery, AuditRecord, AuditReport, AuditResult, AuditedChange,
+    GapCause,
 };
-use lictor_base::model::time::Now;
+use lictor_base::model::time::{Now, Rfc3339Time};
 use lictor_state::audit::AuditCategory::{self, Keys, Policies};
 
 use super::store::{AuditStore, StoreSettings};
@@ -82,7 +82,7 @@ fn pages_return_each_record_once() {
         let page = store.read(&query, second(2_000), |_| true);
         targets.extend(page.records.into_iter().map(|it| it.change.target));
         pages += 1;
-        let Some(AuditTime(until)) = page.next_until else { break };
+        let Some(Rfc3339Time(until)) = page.next_until else { break };
         query.until = Some(until);
     }
     let count = targets.len();
@@ -215,7 +215,7 @@ fn read(store: &mut AuditStore, now: u64) -> AuditReport {
 
 fn record(key: &str, time: u64) -> AuditRecord {
     AuditRecord {
-        time: AuditTime(second(time)),
+        time: Rfc3339Time(second(time)),
         server: node("s1"),
         caller: AuditCaller::default(),
         agent: None,
