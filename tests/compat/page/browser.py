@@ -124,6 +124,24 @@ class Browser:
     def click(self, label):
         self.send("/element/{}/click".format(*self.element(label).values()))
 
+    def double_click(self, label):
+        click = [{"type": "pointerDown", "button": 0}, {"type": "pointerUp", "button": 0}]
+        motions = [{"type": "pointerMove", "origin": self.element(label), "x": 0, "y": 0}, *click, *click]
+        self.send("/actions", actions=[{"type": "pointer", "id": "mouse", "actions": motions}])
+
+    def delay_requests(self):
+        """Slows down the page's requests, and counts the unfinished ones in `pending`, except for blocking queries."""
+        self.run("""void (window.pending = 0, window.fetch = (original => async (url, options) => {
+          const weight = url.includes('index=') ? 0 : 1;
+          pending += weight;
+          await new Promise(wake => setTimeout(wake, 300));
+          return original(url, options).finally(() => setTimeout(() => (pending -= weight), 100));
+        })(fetch))""")
+
+    def settle(self):
+        """Waits for the requests that `delay_requests` has counted."""
+        until(lambda: self.run("window.pending ?? 0") == 0, "the page's requests")
+
     def type(self, label, text):
         self.send("/element/{}/value".format(*self.element(label).values()), text=text)
 
@@ -188,6 +206,13 @@ class PageTest(Site):
     def open(self, path, *texts):
         self.browser.send("/url", url=self.base + path)
         self.browser.sees(*texts)
+
+    def log_in(self, agent, rules):
+        policy = agent.put("acl/policy", {"Name": "limited", "Rules": rules})
+        token = agent.put("acl/token", {"Description": "tester", "Policies": [{"ID": policy["ID"]}]})
+        self.open("settings", "not logged in")
+        self.browser.type("Token secret", token["SecretID"] + ENTER)
+        self.browser.sees("You are logged in")
 
     def each_page(self, *texts):
         for path, text in PAGES.items():

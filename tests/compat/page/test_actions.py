@@ -123,6 +123,25 @@ class Actions(PageTest):
                      lambda: "Session" not in agent.get("kv/a/b")[0])
         self.browser.sees("No sessions")
 
+    def test_double_click_opens_one_dialog(self):
+        self.example()
+        for path, button in ("nodes/m1", "Start maintenance"), ("kv/a/", "Delete folder"):
+            self.open("dc1/" + path, button)
+            self.browser.delay_requests()
+            self.browser.double_click(button)
+            self.browser.sees("Cancel")
+            self.browser.settle()
+            self.assertEqual(self.browser.run("document.querySelectorAll('dialog').length"), 1)
+
+    def test_second_click_of_a_double_click_confirms_nothing(self):
+        agent = self.example()
+        self.open("dc1/kv/a/b/edit", "Download Edit")
+        self.browser.delay_requests()
+        self.browser.click("Delete")
+        self.browser.run("$('dialog .primary').dispatchEvent(new MouseEvent('click', { detail: 2, cancelable: true }))")
+        self.browser.settle()
+        self.assertEqual(agent.get("kv/?keys"), ["a/b"])
+
     def test_refused_action_shows_the_error_in_its_dialog(self):
         agent = self.server(LICTOR, 1, 'ui = true http_config { block_endpoints = ["/v1/agent/maintenance"] }')
         self.base = f"http://{agent.http}/ui/"

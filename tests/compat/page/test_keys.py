@@ -25,8 +25,38 @@ class Keys(PageTest):
         self.assertIn("slower", self.browser.run("$('textarea').value"))
         self.assertEqual(agent.ask("GET", "kv/a/b?raw")[1].decode(), "\ufeffé\r\nquicker\r\n")
         self.assertEqual(agent.get("kv/a/b")[0]["Flags"], 2 ** 64 - 1)
-        self.browser.click("Save")
+        self.browser.click("Overwrite this value")
         self.browser.sees("13 bytes")
+
+    def test_repeated_enter_overwrites_no_concurrent_change(self):
+        agent = self.example()
+        self.edit(" edited")
+        self.browser.delay_requests()
+        for label, value in ("Save", "second"), ("Save", "third"), ("Overwrite this value", "fourth"):
+            agent.put("kv/a/b", value)
+            self.browser.send("/element/{}/value".format(*self.browser.element(label).values()), text=ENTER)
+            self.browser.sees("Nothing was saved", value)
+            self.browser.settle()
+            self.browser.press(ENTER)
+            self.browser.settle()
+            self.assertEqual(agent.ask("GET", "kv/a/b?raw")[1].decode(), value)
+        agent.must("DELETE", "kv/a/b")
+        self.browser.click("Save")
+        self.browser.sees("another client deleted this key")
+        self.browser.click("Create the key again")
+        self.browser.sees("Size 16 bytes")
+
+    def test_new_key_with_an_existing_name_is_refused(self):
+        agent = self.example()
+        self.open("dc1/kv/a/create", "Save")
+        self.browser.delay_requests()
+        for text in "b" + ENTER, ENTER:
+            self.browser.type("Name", text)
+            self.browser.settle()
+            self.browser.sees("the key a/b already exists", "the value")
+        self.assertEqual(agent.ask("GET", "kv/a/b?raw")[1], b"the value")
+        self.browser.type("Name", "2" + ENTER)
+        self.browser.sees("a/b2", "0 bytes")
 
     def test_broken_json_gets_a_remark_and_is_saved(self):
         self.example().put("kv/a/b", b"[1]")
@@ -78,6 +108,29 @@ class Keys(PageTest):
         self.assertEqual(self.browser.log(), [])
         with self.assertRaisesRegex(RuntimeError, "TrustedHTML"):
             self.browser.run("$('main').innerHTML = 'text'")
+
+    def test_login_returns_to_the_page_that_led_to_it(self):
+        self.example(ACL)
+        for path, link, text in ("dc1/kv/a/b/edit", "aside", "the value"), ("dc1/services?filter=web", "nav", "1 of 2"):
+            self.open(path, "Without a token")
+            self.browser.run(f"$('{link} a[href*=settings]').click()")
+            self.browser.sees("not logged in")
+            self.browser.type("Token secret", MASTER + ENTER)
+            self.browser.sees("Logged in", text)
+            self.assertEqual(self.browser.send("/url", "GET"), self.base + path)
+            self.browser.click("Logged in")
+            self.browser.sees("You are logged in")
+            self.browser.click("Log out")
+            self.browser.sees("not logged in")
+
+    def test_login_returns_to_no_address_outside_the_ui(self):
+        agent = self.example(ACL)
+        for target in "../v1/status/leader", f"//{agent.dns}/ui/", "javascript:alert(1)", "http://[":
+            self.open("settings?next=" + quote(target), "not logged in")
+            self.browser.type("Token secret", MASTER + ENTER)
+            self.browser.sees("You are logged in")
+            self.browser.click("Log out")
+            self.browser.sees("not logged in")
 
     def test_login_and_logout_count_for_all_tabs(self):
         self.example(ACL)

@@ -1,19 +1,12 @@
 """The UI does not report that something is absent if ACLs hide it, or if it was not recorded."""
 
-from browser import ACL, ENTER, LICTOR, PageTest, address, until
+from browser import ACL, LICTOR, PageTest, address, until
 
 HIDDEN = {"overview": "changes", "nodes/m1": "changes", "services": "services", "services/web": "instances",
           "nodes": "nodes", "kv/": "entries", "sessions": "sessions"}
 
 
 class Unknown(PageTest):
-    def log_in(self, agent, rules):
-        policy = agent.put("acl/policy", {"Name": "limited", "Rules": rules})
-        token = agent.put("acl/token", {"Policies": [{"ID": policy["ID"]}]})
-        self.open("settings", "not logged in")
-        self.browser.type("Token secret", token["SecretID"] + ENTER)
-        self.browser.sees("You are logged in")
-
     def check_hidden_pages(self, headline):
         self.open("", headline, "Services – Status unknown Nodes – Status unknown", "Problems cannot be checked")
         for page, items in HIDDEN.items():

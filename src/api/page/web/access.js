@@ -1,6 +1,6 @@
 // Shows tokens, policies and roles (read-only), and the login form.
 
-import { agent, encode, href } from './address.js';
+import { agent, encode, href, urlAfterLogin } from './address.js';
 import { fetchJson, tryFetchJson, watch } from './api.js';
 import { h, show } from './dom.js';
 import { list } from './list.js';
@@ -59,7 +59,7 @@ export function settings() {
     // Strips the whitespace and invisible characters that pasted text can contain.
     const secret = field.value.replace(/\p{Cf}/gu, '').trim();
     await fetchJson('acl/token/self', {}, { headers: { 'X-Consul-Token': secret } }).then(
-      () => setToken(secret),
+      () => setToken(secret, urlAfterLogin()),
       error => show(message, h('p', { role: 'alert' }, `This token was not accepted: ${error.message}`)),
     );
   };

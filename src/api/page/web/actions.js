@@ -5,8 +5,9 @@ import { describeError, fetchJson, fetchSelf, tryFetchJson } from './api.js';
 import { fetchMaintenance, nodeStateOf } from './catalog.js';
 import { describeConsumers, listNames } from './consumers.js';
 import { h, show } from './dom.js';
-import { button, commandLine, copyable, form, p, toast } from './parts.js';
+import { button, commandLine, copyable, form, isRepeatedClick, p, toast } from './parts.js';
 
+/** @import { Permission } from './api.js' */
 /** @import { Check, Instance, Maintenance, Target } from './catalog.js' */
 
 /**
@@ -18,8 +19,9 @@ import { button, commandLine, copyable, form, p, toast } from './parts.js';
  * @param {() => Promise<string | void>} action.run Returns a message to announce.
  * @param {unknown} [action.field]
  * @param {string} [action.kind] The class of the confirming button.
+ * @param {Permission} [action.permission] The permission to name if a refusal does not.
  */
-export function confirmAction({ question, effect, label, run, field, kind = 'primary danger' }) {
+export function confirmAction({ question, effect, label, run, field, kind = 'primary danger', permission }) {
   const errors = h('div', {});
   const submit = async () => {
     try {
@@ -27,10 +29,11 @@ export function confirmAction({ question, effect, label, run, field, kind = 'pri
       dialog.close();
       if (message) toast(message);
     } catch (error) {
-      show(errors, h('p', { role: 'alert' }, await describeError(error)));
+      show(errors, h('p', { role: 'alert' }, await describeError(error, permission)));
     }
   };
-  const buttons = [button('Cancel', () => dialog.close()), h('button', { class: kind }, label)];
+  const onclick = (/** @type {MouseEvent} */ event) => void (isRepeatedClick(event) && event.preventDefault());
+  const buttons = [button('Cancel', () => dialog.close()), h('button', { class: kind, onclick }, label)];
   const dialog = openDialog(question, p(effect), form(submit, field, errors, h('div', { class: 'actions' }, buttons)));
 }
 
@@ -48,19 +51,27 @@ function openDialog(caption, ...children) {
 }
 
 /**
+ * Opens a dialog that only informs the user.
+ * @param {string} caption
+ * @param {...unknown} children
+ */
+export function showMessage(caption, ...children) {
+  const close = button('Close', () => dialog.close());
+  const dialog = openDialog(caption, children, h('div', { class: 'actions' }, close));
+}
+
+/**
  * Shows the command for an action that this agent cannot perform.
  * @param {string} caption
  * @param {string} place
  * @param {string} line
  */
 function showCommand(caption, place, line) {
-  const close = h(
-    'div',
-    { class: 'actions' },
-    button('Close', () => dialog.close()),
-  );
-  const dialog = openDialog(caption, p(`Run this command on ${place}:`), copyable(line), close);
+  showMessage(caption, p(`Run this command on ${place}:`), copyable(line));
 }
+
+/** @type {(resource: string, segment: string) => Permission} */
+export const writePermission = (resource, segment) => ({ resource, access: 'write', segment });
 
 /** @type {(path: string, params?: object, body?: object) => Promise<unknown>} */
 export const put = (path, params = {}, body) => fetchJson(path, params, { method: 'PUT', body: JSON.stringify(body) });
@@ -74,7 +85,7 @@ export function nodeAction(node, checks) {
   const state = nodeStateOf(checks);
   const isEnabled = checks.some(check => check.CheckID === '_node_maintenance');
   return [
-    maintenanceButton({ node }, isEnabled),
+    maintenanceButton({ node }, isEnabled, writePermission('node', node)),
     state === 'failed' && button('Remove node', () => removeNode(node), 'danger'),
   ];
 }
@@ -87,10 +98,11 @@ export function instanceAction(instance) {
   const { Node, Service, Checks } = instance;
   const isExternal = !Checks.some(check => check.CheckID === 'serfHealth');
   const isEnabled = Checks.some(it => it.CheckID.startsWith('_service_maintenance:') && !isAutomatic(it));
+  const permission = writePermission('service', Service.Service);
   return [
     Checks.some(it => it.Cause === 'held') && [button('Release hold', () => releaseHold(instance)), ' '],
-    Service.ID !== 'consul' && maintenanceButton({ node: Node.Node, service: Service.ID }, isEnabled),
-    isExternal && [' ', button('Deregister', () => deregister(Node.Node, Service.ID), 'danger')],
+    Service.ID !== 'consul' && maintenanceButton({ node: Node.Node, service: Service.ID }, isEnabled, permission),
+    isExternal && [' ', button('Deregister', () => deregister(instance), 'danger')],
   ];
 }
 
@@ -110,6 +122,7 @@ async function releaseHold({ Node, Service, Checks }) {
     question: `Release the hold of ${own}?`,
     effect: ['A standby has replaced it. ', h('b', {}, `${when}, ${Service.Service} will resolve to ${resolved}.`)],
     label: 'Yes, release',
+    permission: writePermission('service', Service.Service),
     async run() {
       const target = { node: Node.Node, service: Service.ID };
       const wasHeld = await fetchJson('catalog/failover/release', target, { method: 'PUT' });
@@ -128,7 +141,8 @@ export async function serviceAction(name, instances) {
   const isOut = instances.every(({ Checks }) => Checks.some(it => it.CheckID.startsWith('_service_maintenance:')));
   const isEnabled = isOut && (await fetchMaintenance({ name })).some(it => !it.Node);
   if (!isEnabled && instances.length === 0) return null;
-  return maintenanceButton({ name }, isEnabled, isEnabled ? 'Return to DNS' : 'Take out of DNS');
+  const label = isEnabled ? 'Return to DNS' : 'Take out of DNS';
+  return maintenanceButton({ name }, isEnabled, writePermission('service', name), label);
 }
 
 /**
@@ -165,15 +179,13 @@ function removeNode(node) {
   });
 }
 
-/**
- * @param {string} node
- * @param {string} id
- */
-function deregister(node, id) {
+/** @param {Instance} instance */
+function deregister({ Node: { Node: node }, Service: { ID: id, Service: name } }) {
   confirmAction({
     question: `Deregister ${id} from ${node}?`,
     effect: 'The instance and its checks are removed from the catalog and from DNS. No agent will register it again.',
     label: 'Yes, deregister',
+    permission: writePermission('service', name),
     async run() {
       await put('catalog/deregister', {}, { Datacenter: datacenter, Node: node, ServiceID: id });
       return `Deregistered ${id}`;
@@ -191,21 +203,23 @@ const agentPath = ({ service }) => (service ? `agent/service/maintenance/${encod
 /**
  * @param {Target} target
  * @param {boolean} isEnabled
+ * @param {Permission} permission
  * @param {string} [label]
  */
-function maintenanceButton(target, isEnabled, label) {
+function maintenanceButton(target, isEnabled, permission, label) {
   const { node, service, name } = target;
   const action = `${isEnabled ? 'End' : 'Start'} maintenance`;
   const caption = `${action} of ${name ? `service ${name}` : service ? `${service} on ${node}` : `node ${node}`}`;
-  return button(label ?? action, () => (isEnabled ? endMaintenance : startMaintenance)(target, caption));
+  return button(label ?? action, () => (isEnabled ? endMaintenance : startMaintenance)(target, caption, permission));
 }
 
 /**
  * This agent stores the maintenance of its own node, which works without a leader. The cluster stores any other.
  * @param {Target} target
  * @param {string} caption
+ * @param {Permission} permission
  */
-async function startMaintenance(target, caption) {
+async function startMaintenance(target, caption, permission) {
   const reason = h('input', { 'aria-label': 'Reason', placeholder: 'Reason (optional)' });
   /** @type {{ Services?: string[], LastOf?: string[] }} */
   const { Services = [], LastOf = [] } = (await tryFetchJson('dns/drain', target)).value ?? {};
@@ -221,6 +235,7 @@ async function startMaintenance(target, caption) {
     ],
     label: 'Yes, start',
     field: reason,
+    permission,
     kind: 'primary',
     async run() {
       if (await isOnThisAgent(target)) await put(agentPath(target), { enable: true, reason: reason.value });
@@ -233,8 +248,9 @@ async function startMaintenance(target, caption) {
 /**
  * @param {Target} target
  * @param {string} caption
+ * @param {Permission} permission
  */
-async function endMaintenance(target, caption) {
+async function endMaintenance(target, caption, permission) {
   const records = await fetchMaintenance(target);
   // Only "Release hold" may end a hold.
   const all = records.filter(it => it.Kind !== 'failover');
@@ -255,6 +271,7 @@ async function endMaintenance(target, caption) {
       all.length > 1 && ' Other maintenance remains in effect.',
     ],
     label: 'Yes, end',
+    permission,
     kind: 'primary',
     async run() {
       if (all.some(isStored)) await fetchJson('catalog/maintenance', target, { method: 'DELETE' });

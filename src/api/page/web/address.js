@@ -29,6 +29,20 @@ export function keyHref(key, ...end) {
   return href('kv', ...(isFragile ? [key] : key.split('/')), ...end);
 }
 
+/** Returns the link to the login form, which returns to this page afterwards. */
+export function loginHref() {
+  const page = location.pathname.slice(base.pathname.length) + location.search;
+  const next = section === 'settings' ? query.get('next') : page || './';
+  return href('settings') + (next ? `?next=${encode(next)}` : '');
+}
+
+/** Returns the URL to open after a login, or null. Anyone can write a link, so it must lead to a page of this UI. */
+export function urlAfterLogin() {
+  const next = query.get('next');
+  const url = next && URL.canParse(next, base) ? new URL(next, base).href : '';
+  return url.startsWith(base.href) ? url : null;
+}
+
 /** Stores a filter in the URL, so that it survives a reload and can be shared. */
 export function setQueryParam(name, value) {
   if (value) query.set(name, value);

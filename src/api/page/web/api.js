@@ -1,12 +1,40 @@
 // Calls the HTTP API, and shows a notice when its responses are stale or filtered by ACLs.
 
-import { agent, datacenter, isRemote } from './address.js';
+import { agent, datacenter, isRemote, loginHref } from './address.js';
 import { h } from './dom.js';
 import { notice, prose, time } from './parts.js';
 import { token } from './token.js';
 
-/** An error response, with the agent's message. */
-class ApiError extends Error {}
+/**
+ * @typedef {object} Permission
+ * @property {string} resource
+ * @property {string} access
+ * @property {string} segment The name of the resource.
+ * @property {boolean} [isPrefix] Whether the permission is needed on every name that starts with `segment`.
+ */
+
+/** A request that the agent has refused, with a message for the user. */
+export class ApiError extends Error {
+  /**
+   * @param {string} message
+   * @param {number} [status]
+   */
+  constructor(message, status) {
+    super(message);
+    this.status = status;
+  }
+}
+
+export const isDenied = error => error instanceof ApiError && /Permission denied/.test(error.message);
+
+/**
+ * Returns how much of a listed KV prefix the token may not read. That depends on its rules, and not on the keys.
+ * @type {(headers: Headers) => 'none' | 'some' | 'all'}
+ */
+export function deniedExtentOf(headers) {
+  const value = headers.get('X-Lictor-Prefix-Denied');
+  return value === null ? 'none' : value === 'all' ? 'all' : 'some';
+}
 
 /** Sends a request; `options` are those of `fetch`. Reads are stale, so they work without a leader. */
 export async function send(path, params = {}, options = {}) {
@@ -23,7 +51,7 @@ export async function send(path, params = {}, options = {}) {
     ...options,
   });
   if (response.ok || (response.status === 404 && !options.method)) return response;
-  throw new ApiError((await response.text()) || `Status ${response.status}`);
+  throw new ApiError((await response.text()) || `Status ${response.status}`, response.status);
 }
 
 /** Returns the parsed response, or null for a 404. */
@@ -50,9 +78,12 @@ async function read(response) {
  * because all tabs share a browser's six connections to an agent.
  * @param {string} path
  * @param {object} params
- * @param {(value: any, meta: { isFiltered: boolean, hasLeader: boolean, isChanged: boolean }) => unknown} render
+ * @param {(value: any, meta: import('./catalog.js').ResponseMeta & { headers: Headers }) => unknown} render
+ * @param {object} [options]
+ * @param {Permission} [options.permission] The permission to name if the token may read no key of a listed prefix.
+ * @param {() => unknown} [options.onDenied] Is called instead of `render` if ACLs refuse the request.
  */
-export async function watch(path, params, render) {
+export async function watch(path, params, render, { permission, onDenied } = {}) {
   let index, updatedAt;
   for (;;) {
     const hidden = new AbortController();
@@ -64,14 +95,16 @@ export async function watch(path, params, render) {
         { ...params, ...waiting },
         { signal: AbortSignal.any([hidden.signal, deadline()]) },
       );
-      const meta = await inspectHeaders(response.headers);
-      await render(await read(response), { ...meta, isChanged: index !== response.headers.get('X-Consul-Index') });
+      const { headers } = response;
+      const meta = await inspectHeaders(headers, permission);
+      await render(await read(response), { ...meta, headers, isChanged: index !== headers.get('X-Consul-Index') });
       // The return of a leader need not change the data.
-      index = meta.hasLeader && response.headers.get('X-Consul-Index');
+      index = meta.hasLeader && headers.get('X-Consul-Index');
       updatedAt = Date.now();
       notice('error');
     } catch (error) {
       index = null;
+      if (isDenied(error)) onDenied?.();
       if (!hidden.signal.aborted)
         notice('error', [await describeError(error), updatedAt && [' The data shown is from ', time(updatedAt), '.']]);
     }
@@ -101,11 +134,12 @@ export function serially(load) {
   return request;
 }
 
-async function inspectHeaders(headers) {
+async function inspectHeaders(headers, permission) {
+  const isUnreadable = Boolean(permission) && deniedExtentOf(headers) === 'all';
   // The header is sent only to callers with a token.
-  const isFiltered = token() ? headers.has('X-Consul-Results-Filtered-By-ACLs') : agent.acl;
+  const isFiltered = isUnreadable || (token() ? headers.has('X-Consul-Results-Filtered-By-ACLs') : agent.acl);
   const hint = token() ? 'Some results are hidden by ACLs.' : ['Without a token, some results may be hidden. ', login()];
-  notice('filtered', isFiltered && hint);
+  notice('filtered', isUnreadable ? await describeLack(permission) : isFiltered && hint);
   // Not every endpoint reports the leader. This one does for any token, and its body is an empty list.
   if (!headers.has('X-Consul-KnownLeader')) ({ headers } = await send('health/node/-'));
   if (!headers.has('X-Consul-KnownLeader')) throw new Error('a proxy responded instead');
@@ -119,20 +153,35 @@ async function inspectHeaders(headers) {
   return { isFiltered, hasLeader };
 }
 
-/** Explains a failed request. For a missing permission, also names the deciding rule. */
-export async function describeError(error) {
+/**
+ * Explains a failed request. For a missing permission, also names the deciding rule.
+ * @param {any} error
+ * @param {Permission} [needed] The permission that the request needs, which some refusals do not name.
+ */
+export async function describeError(error, needed) {
   if (!(error instanceof ApiError)) return `The agent is not responding (${error.message}).`;
   const [, resource, access, segment = ''] = error.message.match(/lacks permission '(\w+):(\w+)'(?: on "(.*)")?/) ?? [];
-  if (!resource) {
-    const needsLogin = /ACL not found/.test(error.message) || (!token() && /Permission denied/.test(error.message));
-    return [error.message, '. ', needsLogin && login()];
-  }
-  const rule = await fetchJson('acl/explain', { resource, access, segment }).catch(() => null);
+  // A message does not say whether its name is a prefix.
+  if (needed && isDenied(error) && (!resource || needed.isPrefix)) return describeLack(needed);
+  if (resource) return describeLack({ resource, access, segment });
+  const needsLogin = /ACL not found/.test(error.message) || (!token() && isDenied(error));
+  return [error.message, '. ', needsLogin && login()];
+}
+
+/**
+ * Says that the token lacks a permission, and names the rule that denies it.
+ * @param {Permission} permission
+ */
+export async function describeLack({ resource, access, segment, isPrefix }) {
+  const params = { resource, access, segment, ...(isPrefix && { recurse: '' }) };
+  const rule = await fetchJson('acl/explain', params).catch(() => null);
+  // A server that ignores `recurse` returns the rule for the prefix itself, which may well grant the permission.
+  const reason = rule?.Allow ? isPrefix && 'a more specific rule denies it for some of its keys' : rule?.Reason;
   return [
     token() ? 'Your token lacks ' : 'Without a token, you lack ',
     h('code', {}, `${resource}:${access}`),
-    segment !== '' && [' on ', h('code', {}, segment)],
-    rule && [': ', prose(rule.Reason)],
+    segment !== '' && [isPrefix ? ' on the prefix ' : ' on ', h('code', {}, segment)],
+    reason && [': ', prose(reason)],
     '. ',
     !token() && login(),
   ];
@@ -142,7 +191,7 @@ export async function describeError(error) {
 export const fetchSelf = async () => (isRemote ? undefined : (await tryFetchJson('agent/self')).value);
 
 export const pause = ms => new Promise(wake => setTimeout(wake, ms));
-const login = () => h('a', { href: 'settings' }, 'Log in');
+const login = () => h('a', { href: loginHref() }, 'Log in');
 const deadline = () => AbortSignal.timeout(2 * WAIT_SECONDS * 1000);
 
 /** Losing the leader wakes no blocking query, so this is the longest delay before the page shows it. */

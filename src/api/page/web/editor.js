@@ -1,9 +1,9 @@
 // Edits a key's value. Saving changes only the edited text, and never overwrites a value that the user has not seen.
 
-import { encode } from './address.js';
+import { encode, keyHref } from './address.js';
 import { fetchJson, describeError } from './api.js';
 import { h, show } from './dom.js';
-import { button, form, p } from './parts.js';
+import { button, form, isRepeatedClick, p } from './parts.js';
 
 export const bytesOf = entry => Uint8Array.from(atob(entry?.Value ?? ''), letter => letter.charCodeAt(0));
 
@@ -34,7 +34,7 @@ export function editor(keyOf, entry, done) {
     {},
     otherEnd && p('This value has mixed line endings. Saving converts all of them to match the first.'),
   );
-  const warn = (text, more) => show(message, h('p', { role: 'alert' }, text), more);
+  const warn = (text, ...more) => show(message, h('p', { role: 'alert', tabindex: -1 }, text), more);
   const untouched = field.value;
   window.onbeforeunload = event => void (field.value !== untouched && event.preventDefault());
   const remark = h('div', { role: 'status' });
@@ -45,25 +45,37 @@ export function editor(keyOf, entry, done) {
     done(isSaved);
   };
 
-  async function save() {
-    const path = `kv/${encode(keyOf())}`;
-    const params = entry?.Key === keyOf() ? { cas: entry.ModifyIndex, flags: entry.Flags } : { cas: 0 };
+  /** Writes `key` if it still equals `expected`, which is null for a key that does not exist. */
+  async function write(key, expected) {
+    const path = `kv/${encode(key)}`;
+    const params = { cas: expected?.ModifyIndex ?? 0, flags: (expected ?? entry)?.Flags ?? 0 };
     if (await fetchJson(path, params, { method: 'PUT', body: field.value.replaceAll('\n', lineEnd) })) return end(true);
-    entry = (await fetchJson(path))?.[0];
-    if (entry)
-      warn('Nothing was saved: another client wrote the value below. Save again to overwrite it.', preview(entry));
-    else warn('Nothing was saved: another client deleted this key. Save again to create it.');
+    const current = (await fetchJson(path))?.[0];
+    // "Save" never overwrites the other value, and the focus leaves the buttons, so a repeated key press is harmless.
+    const force = event => isRepeatedClick(event) || (key === keyOf() ? save(current) : save(entry));
+    warn(
+      ['Nothing was saved: ', describeConflict(key, entry, current)],
+      current && preview(current),
+      button(current ? 'Overwrite this value' : 'Create the key again', force, 'danger'),
+    );
+    message.firstChild.focus();
   }
 
-  const submit = () => save().catch(async error => warn(await describeError(error)));
+  const save = expected => write(keyOf(), expected).catch(async error => warn(await describeError(error)));
   return form(
-    submit,
+    () => save(entry),
     field,
     remark,
     message,
     h('button', { class: 'primary' }, 'Save'),
     button('Cancel', () => end(false)),
   );
+}
+
+function describeConflict(key, edited, current) {
+  if (!current) return 'another client deleted this key.';
+  if (edited) return 'another client wrote the value below.';
+  return ['the key ', h('a', { href: keyHref(key, 'edit') }, key), ' already exists, with the value below.'];
 }
 
 function isJson(text) {

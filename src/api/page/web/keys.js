@@ -1,12 +1,12 @@
 // Shows a KV prefix or a single key.
 
-import { confirmAction } from './actions.js';
+import { confirmAction, showMessage, writePermission } from './actions.js';
 import { encode, isDotSegment, keyHref } from './address.js';
-import { fetchJson, describeError, watch } from './api.js';
+import { deniedExtentOf, describeError, describeLack, fetchJson, isDenied, send, watch } from './api.js';
 import { h, show } from './dom.js';
 import { bytesOf, editor, preview, textOf } from './editor.js';
 import { list } from './list.js';
-import { button, card, command, count, emptyState, facts, heading, link, main, notice, title } from './parts.js';
+import { button, card, command, count, emptyState, facts, heading, link, main, notice, p, title } from './parts.js';
 import { releaseButton } from './sessions.js';
 
 /** Consul's addresses: `a/` is a folder, `a/edit` a key, `a/create` a new key, and `a` whichever exists. */
@@ -15,8 +15,19 @@ export async function keys(...pieces) {
   if (path === '' || path.endsWith('/')) return folder(path);
   if (pieces.at(-1) === 'create') return create(folderOf(path));
   if (path.endsWith('/edit')) return key(path.slice(0, -'/edit'.length));
-  return (await fetchJson(apiPath(path)).catch(() => null)) ? key(path) : folder(`${path}/`);
+  return (await isKey(path)) ? key(path) : folder(`${path}/`);
 }
+
+/** A name that ACLs hide counts as a key, unless a folder of that name is visible. */
+async function isKey(path) {
+  try {
+    return Boolean(await fetchJson(apiPath(path)));
+  } catch (error) {
+    return isDenied(error) && !(await hasEntries(`${path}/`));
+  }
+}
+
+const hasEntries = path => fetchJson(apiPath(path), { keys: '', separator: '/' }).then(Boolean, () => false);
 
 const apiPath = key => `kv/${encode(key)}`;
 const folderOf = key => key.replace(/[^/]*\/?$/, '');
@@ -38,13 +49,11 @@ function pathHeading(path, actions) {
 function folder(path) {
   keyCommand('kv get', ['-keys'], path);
   const allBelow = async () => (await fetchJson(apiPath(path), { keys: '' })) ?? [];
-  const remove = async () => {
-    const question = `Delete ${path} and its ${count((await allBelow()).length, 'key')}?`;
-    await confirmDelete(question, path, { recurse: '' });
-  };
+  const removeButton = button('Delete folder', () => deleteFolder(path).catch(showError), 'danger');
+  removeButton.hidden = true;
   main.append(
     pathHeading(path, [
-      path && button('Delete folder', () => remove().catch(showError), 'danger'),
+      path && removeButton,
       h(
         'a',
         { class: 'button primary', href: path ? keyHref(path.slice(0, -1), 'create') : keyHref('create') },
@@ -67,10 +76,23 @@ function folder(path) {
     keyOf: name => name,
     emptyHint: ['Create a key here, or run ', h('code', {}, 'lictor kv put'), '.'],
   });
-  watch(apiPath(path), { keys: '', separator: '/' }, (names, meta) => {
+  const render = (names, meta) => {
     searched = null;
+    removeButton.hidden = !names;
     return fill(names, meta);
-  });
+  };
+  const permission = { resource: 'key', access: 'read', segment: path };
+  watch(apiPath(path), { keys: '', separator: '/' }, render, { permission });
+}
+
+async function deleteFolder(path) {
+  const permission = { ...writePermission('key', path), isPrefix: true };
+  const response = await send(apiPath(path), { keys: '' });
+  // The count would omit the hidden keys, and the server would refuse because of them.
+  if (deniedExtentOf(response.headers) !== 'none')
+    return showMessage(`You cannot delete ${path}`, p(await describeLack(permission)));
+  const total = response.ok ? (await response.json()).length : 0;
+  confirmDelete(path, { recurse: '' }, { question: `Delete ${path} and its ${count(total, 'key')}?`, permission });
 }
 
 function create(path) {
@@ -101,12 +123,16 @@ function key(path) {
   };
   const download = () =>
     h('a', { href: URL.createObjectURL(new Blob([bytesOf(entry)], BINARY)), download: path.split('/').at(-1) }).click();
-  const remove = () => confirmDelete(`Delete the key ${path}?`, path, { cas: entry.ModifyIndex }).catch(showError);
+  const remove = () => confirmDelete(path, { cas: entry.ModifyIndex }, { question: `Delete the key ${path}?` });
   const editButton = button('Edit', edit, 'primary');
   const buttons = [button('Delete', remove, 'danger'), button('Download', download), editButton];
   const controls = h('div', { class: 'actions', hidden: true }, buttons);
   main.append(pathHeading(path, controls), view);
-  watch(apiPath(path), {}, async found => {
+  const onDenied = () => {
+    controls.hidden = true;
+    show(view, card(null, emptyState('This key is not visible to you')));
+  };
+  const render = async found => {
     entry = found?.[0];
     controls.hidden = !entry;
     editButton.hidden = textOf(entry) === null;
@@ -117,7 +143,8 @@ function key(path) {
       card('Value', preview(entry)),
       card('Details', facts({ Size: count(bytesOf(entry).length, 'byte'), Flags: entry.Flags, 'Locked by': lock })),
     );
-  });
+  };
+  watch(apiPath(path), {}, render, { onDenied });
 }
 
 async function lockHolder(id) {
@@ -126,12 +153,12 @@ async function lockHolder(id) {
   return [session.Name || 'a session', ' on ', link('nodes', session.Node), ` (${id}) `, releaseButton(session)];
 }
 
-async function confirmDelete(question, path, params) {
+function confirmDelete(path, params, action) {
   const run = async () => {
     if (await fetchJson(apiPath(path), params, { method: 'DELETE' })) location.assign(keyHref(folderOf(path)));
     else notice('action', 'Nothing was deleted: another client changed this key.');
   };
-  confirmAction({ question, effect: 'This cannot be undone.', label: 'Yes, delete', run });
+  confirmAction({ effect: 'This cannot be undone.', label: 'Yes, delete', run, ...action });
 }
 
 const BINARY = { type: 'application/octet-stream' };

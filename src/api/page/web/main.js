@@ -1,7 +1,7 @@
 // Routes the URL to a page. Each page is a separate document, and links are plain links.
 
 import { access, settings } from './access.js';
-import { agent, base, datacenter, encode, href, rest, section } from './address.js';
+import { agent, base, datacenter, encode, href, loginHref, rest, section } from './address.js';
 import { tryFetchJson } from './api.js';
 import { cluster } from './cluster.js';
 import { dig } from './dig.js';
@@ -66,8 +66,9 @@ function sidebar() {
     const { value: names = [agent.datacenter] } = await tryFetchJson('catalog/datacenters');
     datacenters.replaceChildren(...names.map(name => h('a', { href: `${encode(name)}/overview` }, name)));
   };
+  const hrefOf = name => (name === 'settings' ? loginHref() : href(name));
   const links = Object.entries(pages).map(([name, text]) =>
-    h('a', { href: href(name), class: `icon to-${name}`, 'aria-current': name === section && 'page' }, text),
+    h('a', { href: hrefOf(name), class: `icon to-${name}`, 'aria-current': name === section && 'page' }, text),
   );
   return [
     h('button', { class: 'skip', onclick: () => main.focus() }, 'Skip to content'),

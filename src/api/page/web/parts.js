@@ -7,12 +7,35 @@ import { h, show } from './dom.js';
 export const main = document.querySelector('main');
 export const p = (...children) => h('p', {}, children);
 export const link = (section, name) => h('a', { href: href(section, name) }, name);
-export const button = (text, onclick, kind) => h('button', { type: 'button', class: kind, onclick }, text);
 export const number = value => value.toLocaleString('en');
 export const count = (value, one, many = `${one}s`) => `${number(value)} ${value === 1 ? one : many}`;
 export const hostAndPort = (host, port) => `${host.includes(':') ? `[${host}]` : host}:${port}`;
 export const localityOf = locality => [locality?.Region, locality?.Zone].filter(Boolean).join('/');
 export const pairs = object => Object.entries(object ?? {}).flatMap(([key, value]) => (value ? `${key}=${value}` : []));
+
+/**
+ * A button that ignores clicks until the promise of its previous `action` has settled.
+ * @type {(text: unknown, action: (event: MouseEvent) => unknown, kind?: string) => any}
+ */
+export function button(text, action, kind) {
+  async function onclick(event) {
+    // `show` may give this handler to another element.
+    const element = event.currentTarget;
+    if (busyButtons.has(element)) return;
+    busyButtons.add(element);
+    try {
+      await action(event);
+    } finally {
+      busyButtons.delete(element);
+    }
+  }
+  return h('button', { type: 'button', class: kind, onclick }, text);
+}
+
+const busyButtons = new WeakSet();
+
+/** The second click of a double click may hit a button that has only just appeared, so it must confirm nothing. */
+export const isRepeatedClick = event => event.detail > 1;
 
 export function title(text, problems = 0) {
   document.title = `${problems ? `(${problems}) ` : ''}${text} · ${datacenter} · lictor`;
@@ -124,16 +147,17 @@ export function goDuration(text) {
 }
 
 /** Renders `format(local time, distance from now)`. The tooltip has UTC. Returns null for a missing time. */
-function timeElement(moment, format) {
+function timeElement(moment, format, timeStyle = 'short') {
   const date = new Date(moment);
   if (!(date > 0)) return null;
   const ms = Math.abs(Date.now() - date);
-  const local = date.toLocaleString([], { timeStyle: 'short', dateStyle: ms < 12 * UNIT_MS.h ? undefined : 'medium' });
+  const local = date.toLocaleString([], { timeStyle, dateStyle: ms < 12 * UNIT_MS.h ? undefined : 'medium' });
   const text = format(local, ms < MINUTE_MS ? '<1 min' : duration(ms));
   return h('time', { title: date.toISOString().replace(/\.\d+/, '') }, text);
 }
 
 export const time = moment => timeElement(moment, (local, age) => `${local} (${age})`);
+export const timeWithSeconds = moment => timeElement(moment, (local, age) => `${local} (${age} ago)`, 'medium');
 export const clockTime = moment => timeElement(moment, local => local);
 export const elapsed = moment => timeElement(moment, (local, age) => [`for ${age}`, h('small', {}, ` since ${local}`)]);
 

@@ -1,8 +1,8 @@
 // Lists sessions and the keys that they lock.
 
-import { confirmAction, put } from './actions.js';
+import { confirmAction, put, writePermission } from './actions.js';
 import { keyHref } from './address.js';
-import { send, tryFetchJson, watch } from './api.js';
+import { deniedExtentOf, describeError, describeLack, send, tryFetchJson, watch } from './api.js';
 import { h, show } from './dom.js';
 import { list } from './list.js';
 import { button, chips, duration, goDuration, heading, link, main, p, table, title } from './parts.js';
@@ -38,7 +38,11 @@ export function sessions() {
     const render = async isRequested => {
       const isCurrent = found.length === 0 || (await locks.refresh(isRequested));
       const load = button('Load locks', () => render(true));
-      show(hint, !isCurrent && p('Finding locks reads every key, so it is not automatic in a large KV store. ', load));
+      show(
+        hint,
+        !isCurrent && p('Finding locks reads every key, so it is not automatic in a large KV store. ', load),
+        found.length > 0 && locks.caveat && p(locks.caveat),
+      );
       await fill(
         found.map(session => ({ ...session, locks: locks.keysOf(session.ID) })),
         meta,
@@ -55,6 +59,8 @@ class LockIndex {
   /** @type {string | null} */
   #index = null;
   #isLarge = false;
+  /** @type {unknown} Explains why locks may be missing. */
+  caveat = null;
 
   /** @param {string} id */
   keysOf = id => this.#bySession.get(id)?.map(entry => entry.Key) ?? [];
@@ -65,10 +71,17 @@ class LockIndex {
    */
   async refresh(isRequested) {
     if (this.#isLarge && !isRequested) return false;
-    const response = await send('kv/', { keys: '' }).catch(() => null);
-    const index = response?.headers.get('X-Consul-Index') ?? null;
+    let response;
+    try {
+      response = await send('kv/', { keys: '' });
+    } catch (error) {
+      this.caveat = ['The locks cannot be loaded. ', await describeError(error)];
+      return true;
+    }
+    this.caveat = await describeHiddenLocks(deniedExtentOf(response.headers));
+    const index = response.headers.get('X-Consul-Index');
     if (index === this.#index && !isRequested) return true;
-    this.#isLarge = response !== null && response.ok && (await response.json()).length > KEYS_MAX;
+    this.#isLarge = response.ok && (await response.json()).length > KEYS_MAX;
     if (this.#isLarge && !isRequested) return false;
     /** @type {{ Key: string, Value: string | null, Session?: string }[]} */
     const entries = (await tryFetchJson('kv/', { recurse: '' })).value ?? [];
@@ -82,6 +95,13 @@ class LockIndex {
   }
 }
 
+/** @param {ReturnType<typeof deniedExtentOf>} extent */
+async function describeHiddenLocks(extent) {
+  if (extent === 'none') return null;
+  if (extent === 'some') return ['Locks are shown only for the keys on which you have ', h('code', {}, 'key:read'), '.'];
+  return ['Locks are not shown. ', await describeLack({ resource: 'key', access: 'read', segment: '' })];
+}
+
 /** @param {Session[]} items */
 export const sessionTable = items => table(COLUMNS, items, { keyOf: (/** @type {Session} */ session) => session.ID });
 
@@ -93,6 +113,7 @@ export function releaseButton({ ID, Name, Node, Behavior, LockDelay }) {
     question: `Release session ${Name || ID} on ${Node}?`,
     effect: `The session is destroyed. ${outcome}${delay}.`,
     label: 'Yes, release',
+    permission: writePermission('session', Node),
     run: () => put(`session/destroy/${ID}`).then(() => 'Session released'),
   };
   return button('Release', () => confirmAction(action), 'danger');

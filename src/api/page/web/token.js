@@ -12,18 +12,19 @@ const kept = JSON.parse(sessionStorage.getItem(name)) ?? { secret: '', change: 0
 
 export const token = () => (kept.change >= changes() ? kept.secret : '');
 
-/** Logs all tabs in, or out for an empty secret. */
-export function setToken(secret) {
+/** Logs all tabs in, or out for an empty secret. This tab then opens `url`, or reloads if there is none. */
+export function setToken(secret, url) {
   const login = { secret, change: Math.max(kept.change, changes()) + 1 };
   localStorage.setItem(name, login.change);
   tabs.postMessage(login);
-  adopt(login);
+  adopt(login, url);
 }
 
-function adopt(login) {
+function adopt(login, url) {
   if (login.secret) sessionStorage.setItem(name, JSON.stringify(login));
   else sessionStorage.removeItem(name);
-  location.reload();
+  if (url) location.replace(url);
+  else location.reload();
 }
 
 // A message without a login asks for one.
