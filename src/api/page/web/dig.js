@@ -5,7 +5,7 @@ import { describeError, send, tryFetchJson, watch } from './api.js';
 import { h, show } from './dom.js';
 import { badge, isMaintenance } from './health.js';
 import { button, card, command, emptyState, facts, heading, hostAndPort, link, main, p, prose } from './parts.js';
-import { table, title } from './parts.js';
+import { table, timeWithSeconds, title } from './parts.js';
 
 export function dig() {
   const name = query.get('name')?.trim();
@@ -15,35 +15,40 @@ export function dig() {
   command('dig -explain', name || example, type);
   const types = [...new Set(['A', 'AAAA', 'SRV', 'TXT', 'PTR', 'CNAME', 'NS', 'SOA', 'MX', 'ANY', type])];
   const result = h('div', {});
-  main.append(
-    heading('DNS', { summary: 'Look up a name, and see why each instance is in the answer or not.' }),
+  const form = h(
+    'form',
+    { action: href('dig'), autocomplete: 'off' },
+    h('input', {
+      type: 'search',
+      name: 'name',
+      value: name,
+      placeholder: example,
+      autocapitalize: 'off',
+      'aria-label': 'Name',
+    }),
     h(
-      'form',
-      { action: href('dig') },
-      h('input', {
-        type: 'search',
-        name: 'name',
-        value: name,
-        placeholder: example,
-        autocapitalize: 'off',
-        'aria-label': 'Name',
-      }),
-      h(
-        'select',
-        { name: 'type', 'aria-label': 'Type' },
-        types.map(word => h('option', { selected: word === type }, word)),
-      ),
-      h('button', { class: 'primary' }, 'Query'),
+      'select',
+      { name: 'type', 'aria-label': 'Type' },
+      types.map(word => h('option', { selected: word === type }, word)),
     ),
-    result,
+    h('button', { class: 'primary' }, 'Query'),
   );
+  // After Back, a browser restores the fields as the user left them, which is with the next query. `autocomplete`
+  // prevents that if the document is loaded again, and this handler if it comes from the back/forward cache.
+  window.onpageshow = event => event.persisted && form.reset();
+  const summary = 'Look up a name, and see why each instance is in the answer or not.';
+  main.append(heading('DNS', { summary }), form, result);
+  let render;
   if (name)
-    tryFetchJson('dns/explain', { name, type }).then(({ value, reason }) =>
-      show(result, reason ? card(null, emptyState('The lookup failed', reason)) : explanation(value)),
-    );
+    tryFetchJson('dns/explain', { name, type }).then(({ value, reason }) => {
+      if (reason) return show(result, card(null, emptyState('The lookup failed', reason)));
+      const answeredAt = Date.now();
+      render = () => show(result, explanation(value, answeredAt));
+      render();
+    });
   else if (!isRemote) offerMisses(result);
-  // Only updates the notices. Answers are shuffled, so refreshing one would disturb the user.
-  watch('status/leader', {}, () => {});
+  // Only updates the notices and the answer's age. Answers are shuffled, so refreshing one would disturb the user.
+  watch('status/leader', {}, () => render?.());
 }
 
 /** An instance that does not fit into one message is in others, because each message has another selection. */
@@ -58,7 +63,8 @@ export function verdict(report) {
 const isFailure = ({ verdict, check }) =>
   !['standby', 'distant', 'other_tag', 'other_port'].includes(verdict) && !isMaintenance(check ?? '');
 
-function explanation({ question, names, asks, answer, message }) {
+function explanation({ question, names, asks, answer, message }, answeredAt) {
+  const age = h('small', {}, ' at ', timeWithSeconds(answeredAt));
   const transport = question.transport.toUpperCase();
   const records = lines => lines.length > 0 && h('pre', {}, lines.join('\n'));
   const columns = {
@@ -70,11 +76,11 @@ function explanation({ question, names, asks, answer, message }) {
   return [
     answer
       ? card(
-          ['Answer ', badge(answer.rcode === 'NOERROR' ? 'passing' : 'critical', answer.rcode)],
+          ['Answer ', badge(answer.rcode === 'NOERROR' ? 'passing' : 'critical', answer.rcode), age],
           answer.errors.map(error => p(error.text)),
           records(answer.answers) || p('The answer has no records.'),
         )
-      : card('Answer', p(`The agent would query its recursors for ${asks.join(', ')}.`)),
+      : card(['Answer', age], p(`The agent would query its recursors for ${asks.join(', ')}.`)),
     names.map(({ name, meaning, outcome, instances }) =>
       card(name, p(prose(meaning), ': ', prose(outcome)), instances.length > 0 && table(columns, instances)),
     ),
