@@ -17,7 +17,7 @@ pub(super) const EMBEDDED: &[(&str, &str)] = embed! {
     "access.js" "actions.js" "address.js" "api.js" "catalog.js" "cluster.js" "dig.js" "dom.js"
     "editor.js" "health.js" "icons.css" "keys.js" "list.js" "main.js" "nodes.js" "overview.js"
     "page.css" "parts.js" "problems.js" "service.js" "services.js" "sessions.js" "timeline.js"
-    "token.js" "traffic.js" "consumers.js" "availability.js"
+    "token.js" "traffic.js" "consumers.js" "availability.js" "diff.js" "versions.js"
 };
 
 /// URL directory of the embedded assets. It contains a content hash, so browsers can cache them

@@ -30,4 +30,4 @@ fn run_python_tests(modules: &[&str]) {
 
 const DIRECTORY: &str = "tests/compat/page";
 
-const FIRST_GROUP: [&str; 3] = ["test_health", "test_incident", "test_keys"];
+const FIRST_GROUP: [&str; 4] = ["test_health", "test_incident", "test_keys", "test_versions"];

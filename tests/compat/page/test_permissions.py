@@ -30,7 +30,7 @@ class Permissions(PageTest):
 
     def test_partly_visible_locks_and_folders_are_shown(self):
         self.start(VIEWER + 'key_prefix "a/" { policy = "read" }')
-        self.open("dc1/sessions", "a/lock", "Locks are shown only for the keys on which you have key:read")
+        self.open("dc1/sessions", "a/lock", "Locks are shown only for keys on which you have key:read")
         self.open("dc1/kv/a", "2 entries")
 
     def test_sessions_name_the_missing_permission_to_list_keys(self):

@@ -70,7 +70,7 @@ export const tryFetchJson = (...request) =>
 async function read(response) {
   // Flags have 64 bits, which a JavaScript number cannot hold.
   const text = response.ok && (await response.text());
-  return text ? JSON.parse(text.replace(/"Flags":\s*(\d+)/, '"Flags":"$1"')) : null;
+  return text ? JSON.parse(text.replace(/"Flags":\s*(\d+)/g, '"Flags":"$1"')) : null;
 }
 
 /**

@@ -16,6 +16,12 @@ export function textOf(entry) {
   }
 }
 
+/** Saves the value of `entry` to a file that is named after `key`. */
+export function download(key, entry) {
+  const href = URL.createObjectURL(new Blob([bytesOf(entry)], { type: 'application/octet-stream' }));
+  h('a', { href, download: key.split('/').at(-1) }).click();
+}
+
 export function preview(entry) {
   const text = textOf(entry);
   return text === null
@@ -49,7 +55,8 @@ export function editor(keyOf, entry, done) {
   async function write(key, expected) {
     const path = `kv/${encode(key)}`;
     const params = { cas: expected?.ModifyIndex ?? 0, flags: (expected ?? entry)?.Flags ?? 0 };
-    if (await fetchJson(path, params, { method: 'PUT', body: field.value.replaceAll('\n', lineEnd) })) return end(true);
+    const body = field.value.replaceAll('\n', lineEnd);
+    if (await fetchJson(path, params, { method: 'PUT', body })) return end(true);
     const current = (await fetchJson(path))?.[0];
     // "Save" never overwrites the other value, and the focus leaves the buttons, so a repeated key press is harmless.
     const force = event => isRepeatedClick(event) || (key === keyOf() ? save(current) : save(entry));

@@ -4,10 +4,11 @@ import { confirmAction, showMessage, writePermission } from './actions.js';
 import { encode, isDotSegment, keyHref } from './address.js';
 import { deniedExtentOf, describeError, describeLack, fetchJson, isDenied, send, watch } from './api.js';
 import { h, show } from './dom.js';
-import { bytesOf, editor, preview, textOf } from './editor.js';
+import { bytesOf, download, editor, preview, textOf } from './editor.js';
 import { list } from './list.js';
 import { button, card, command, count, emptyState, facts, heading, link, main, notice, p, title } from './parts.js';
 import { releaseButton } from './sessions.js';
+import { DeletedKeyList, VersionList, hasVersions } from './versions.js';
 
 /** Consul's addresses: `a/` is a folder, `a/edit` a key, `a/create` a new key, and `a` whichever exists. */
 export async function keys(...pieces) {
@@ -18,10 +19,11 @@ export async function keys(...pieces) {
   return (await isKey(path)) ? key(path) : folder(`${path}/`);
 }
 
-/** A name that ACLs hide counts as a key, unless a folder of that name is visible. */
+/** A hidden or deleted key also counts, unless a folder of that name is visible. */
 async function isKey(path) {
   try {
-    return Boolean(await fetchJson(apiPath(path)));
+    if (await fetchJson(apiPath(path))) return true;
+    return !(await hasEntries(`${path}/`)) && (await hasVersions(path));
   } catch (error) {
     return isDenied(error) && !(await hasEntries(`${path}/`));
   }
@@ -49,7 +51,8 @@ function pathHeading(path, actions) {
 function folder(path) {
   keyCommand('kv get', ['-keys'], path);
   const allBelow = async () => (await fetchJson(apiPath(path), { keys: '' })) ?? [];
-  const removeButton = button('Delete folder', () => deleteFolder(path).catch(showError), 'danger');
+  const deleted = new DeletedKeyList(path);
+  const removeButton = button('Delete folder', () => deleteFolder(path, deleted).catch(showError), 'danger');
   removeButton.hidden = true;
   main.append(
     pathHeading(path, [
@@ -76,23 +79,27 @@ function folder(path) {
     keyOf: name => name,
     emptyHint: ['Create a key here, or run ', h('code', {}, 'lictor kv put'), '.'],
   });
+  main.append(deleted.element);
   const render = (names, meta) => {
     searched = null;
     removeButton.hidden = !names;
+    deleted.update(meta.headers.get('X-Consul-Index'));
     return fill(names, meta);
   };
   const permission = { resource: 'key', access: 'read', segment: path };
   watch(apiPath(path), { keys: '', separator: '/' }, render, { permission });
 }
 
-async function deleteFolder(path) {
+async function deleteFolder(path, deleted) {
   const permission = { ...writePermission('key', path), isPrefix: true };
   const response = await send(apiPath(path), { keys: '' });
   // The count would omit the hidden keys, and the server would refuse because of them.
   if (deniedExtentOf(response.headers) !== 'none')
     return showMessage(`You cannot delete ${path}`, p(await describeLack(permission)));
   const total = response.ok ? (await response.json()).length : 0;
-  confirmDelete(path, { recurse: '' }, { question: `Delete ${path} and its ${count(total, 'key')}?`, permission });
+  const question = `Delete ${path} and its ${count(total, 'key')}?`;
+  const effect = deleted.isRecording ? RESTORABLE_FOLDER : IRREVERSIBLE;
+  confirmDelete(path, { recurse: '' }, { question, effect, permission });
 }
 
 function create(path) {
@@ -111,6 +118,7 @@ function key(path) {
     return main.append(pathHeading(path), card(null, emptyState('Browsers cannot request this key', 'Use the CLI.')));
   let entry;
   const view = h('div', {});
+  const versions = new VersionList(path);
   const edit = () => {
     const form = editor(
       () => path,
@@ -119,21 +127,25 @@ function key(path) {
     );
     view.replaceWith(card('Value', form));
     controls.remove();
+    versions.element.remove();
     form.querySelector('textarea').focus();
   };
-  const download = () =>
-    h('a', { href: URL.createObjectURL(new Blob([bytesOf(entry)], BINARY)), download: path.split('/').at(-1) }).click();
-  const remove = () => confirmDelete(path, { cas: entry.ModifyIndex }, { question: `Delete the key ${path}?` });
+  const remove = () => {
+    const effect = versions.isRecording ? RESTORABLE_KEY : IRREVERSIBLE;
+    confirmDelete(path, { cas: entry.ModifyIndex }, { question: `Delete the key ${path}?`, effect });
+  };
   const editButton = button('Edit', edit, 'primary');
-  const buttons = [button('Delete', remove, 'danger'), button('Download', download), editButton];
+  const buttons = [button('Delete', remove, 'danger'), button('Download', () => download(path, entry)), editButton];
   const controls = h('div', { class: 'actions', hidden: true }, buttons);
-  main.append(pathHeading(path, controls), view);
+  main.append(pathHeading(path, controls), view, versions.element);
   const onDenied = () => {
     controls.hidden = true;
+    versions.clear();
     show(view, card(null, emptyState('This key is not visible to you')));
   };
   const render = async found => {
     entry = found?.[0];
+    versions.update(entry);
     controls.hidden = !entry;
     editButton.hidden = textOf(entry) === null;
     if (!entry) return show(view, card(null, emptyState('This key does not exist')));
@@ -158,7 +170,10 @@ function confirmDelete(path, params, action) {
     if (await fetchJson(apiPath(path), params, { method: 'DELETE' })) location.assign(keyHref(folderOf(path)));
     else notice('action', 'Nothing was deleted: another client changed this key.');
   };
-  confirmAction({ effect: 'This cannot be undone.', label: 'Yes, delete', run, ...action });
+  confirmAction({ label: 'Yes, delete', run, ...action });
 }
 
-const BINARY = { type: 'application/octet-stream' };
+const IRREVERSIBLE = 'This cannot be undone.';
+const RESTORABLE_KEY = 'The history retains its value for a limited time, during which you can restore it.';
+const RESTORABLE_FOLDER =
+  'The history retains the values for a limited time, except those of locks and of excluded prefixes.';

@@ -98,7 +98,7 @@ class LockIndex {
 /** @param {ReturnType<typeof deniedExtentOf>} extent */
 async function describeHiddenLocks(extent) {
   if (extent === 'none') return null;
-  if (extent === 'some') return ['Locks are shown only for the keys on which you have ', h('code', {}, 'key:read'), '.'];
+  if (extent === 'some') return ['Locks are shown only for keys on which you have ', h('code', {}, 'key:read'), '.'];
   return ['Locks are not shown. ', await describeLack({ resource: 'key', access: 'read', segment: '' })];
 }
 
