@@ -46,6 +46,7 @@
 //! | | `catalog` | the replicated state, and the pure function that applies a `Command` to it |
 //! | | `publish` | publishes each new state as an immutable `View` and wakes blocking queries |
 //! | | `cluster` | the traits through which other crates write, read consistently and find the leader |
+//! | | `key_history` | derives the old values of keys from the commands, and answers queries for them |
 //! | | `audit` | describes each requested change, and queues its record for the audit log |
 //! | | `diagnosis` | finds the cluster's problems in what one server knows, without I/O |
 //! | [dns](lictor_dns) | `zone` | parses zone files and looks up names in them |

@@ -13,4 +13,6 @@ pub mod cluster;
 
 pub mod audit;
 
+pub mod key_history;
+
 pub mod diagnosis;

@@ -44,6 +44,7 @@ pub(super) fn describe_command(catalog: &Catalog, command: &Command) -> Vec<Desc
         Command::KvRelease(lock) => describe_key("unlock key", lock.key.as_bytes()),
         Command::KvDelete(delete) => describe_key("delete key", delete.key.as_bytes()),
         Command::KvDeleteTree(it) => describe_key(AuditedChange::DELETE_TREE, it.prefix.as_bytes()),
+        Command::KvForget(it) => describe_key("forget old values", it.scope.as_bytes()),
         Command::Transact(transaction) => {
             let operations = transaction.operations.iter();
             return operations.flat_map(|it| describe_operation(catalog, it)).collect();

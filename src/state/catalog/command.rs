@@ -20,6 +20,7 @@ use lictor_base::model::name::{CheckId, KvKey, KvPrefix, NodeName, ServiceId, Se
 use lictor_base::model::node::Meta;
 use lictor_base::model::number::Revision;
 use lictor_base::model::prepared_query::PreparedQueryId;
+use lictor_base::model::report::key_history::KeyScope;
 use lictor_base::model::service::Service;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
@@ -32,7 +33,6 @@ pub use crate::catalog::apply::Command;
 use crate::catalog::operation::TxnOperation;
 
 impl Command {
-    /// Returns whether the history of services needs the command's source.
     #[must_use]
     pub fn can_change_services(&self) -> bool {
         matches!(
@@ -47,6 +47,16 @@ impl Command {
                 | Self::MaintenanceEnd(_)
                 | Self::Failover(_)
         )
+    }
+
+    /// Returns whether the history of services or that of keys shows the command's author.
+    #[must_use]
+    pub fn needs_author(&self) -> bool {
+        self.can_change_services()
+            || matches!(
+                self,
+                Self::KvSet(_) | Self::KvDelete(_) | Self::KvDeleteTree(_) | Self::KvForget(_)
+            )
     }
 
     /// Makes the command record whether its critical checks have passed before. A server calls this
@@ -276,6 +286,11 @@ pub struct KvDelete {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct KvDeleteTree {
     pub prefix: KvPrefix,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KvForget {
+    pub scope: KeyScope,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -13,18 +13,20 @@ use crate::catalog::state::Catalog;
 impl Catalog {
     /// Inserts or replaces a key/value pair, and updates `session_keys`, the index of the keys that
     /// each session has locked.
-    pub(in crate::catalog) fn put_kv_pair(&mut self, pair: &Arc<KvPair>) {
+    pub(in crate::catalog) fn put_kv_pair(&mut self, pair: &Arc<KvPair>) -> Option<Arc<KvPair>> {
         let before = self.kv.insert(pair.key.clone(), Arc::clone(pair));
         self.remove_from_session_locks(before.as_deref());
         if let Some(session) = pair.session {
             self.session_keys.entry(session).or_default().insert(pair.key.clone());
         }
+        before
     }
 
-    /// Removes a key/value pair and its lock.
-    pub(in crate::catalog) fn remove_kv_pair(&mut self, key: &KvKey) {
+    /// Removes a key/value pair and its lock, and returns the pair.
+    pub(in crate::catalog) fn remove_kv_pair(&mut self, key: &KvKey) -> Option<Arc<KvPair>> {
         let before = self.kv.remove(key);
         self.remove_from_session_locks(before.as_deref());
+        before
     }
 
     /// If the replaced or deleted key/value pair `before` was locked, removes its key from the lock

@@ -27,8 +27,10 @@ impl CommandLevel {
     /// Creates a failover record with the first registration that has `failback = false`, and lets a
     /// standby that serves keep serving while a failed primary gets time to return.
     pub const FAILOVER_RECORDS: Self = Self(14);
+    /// Adds the removal of old values from the history of keys.
+    pub const KEY_HISTORY: Self = Self(15);
     /// The highest level that this build supports.
-    pub const CURRENT: Self = Self::FAILOVER_RECORDS;
+    pub const CURRENT: Self = Self::KEY_HISTORY;
 }
 
 impl Command {
@@ -36,6 +38,7 @@ impl Command {
     #[must_use]
     pub fn required_level(&self) -> CommandLevel {
         match self {
+            Self::KvForget(_) => CommandLevel::KEY_HISTORY,
             Self::AclRevocationsRecord(_) => CommandLevel::REVOCATIONS,
             Self::MaintenanceEnd(end) if end.kind.is_some() => CommandLevel::SAFEGUARDS,
             Self::Restore(restore) if restore.source.is_some() => CommandLevel::SAFEGUARDS,
@@ -96,6 +99,7 @@ mod tests {
             (restore("level", 12), 12, 12),
             (restore("source", 7), 13, 13),
             (json!({"op": "acl_revocations_record"}), 12, 12),
+            (json!({"op": "kv_forget", "scope": {"key": "a"}}), 15, 15),
         ] {
             let command: Command = serde_json::from_value(command).unwrap();
             let levels = (command.required_level(), command.preferred_level(&Catalog::default()));

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 use lictor_base::model::cluster::enrolment::EnrolmentError;
+use lictor_base::model::kv::KvPair;
 use lictor_base::model::limits::{COORDINATE_SEGMENTS_MAX, MAINTENANCE_RECORDS_MAX};
 use lictor_base::model::maintenance::MaintenanceTarget;
 use lictor_base::model::marker::BOOTSTRAP_DONE;
@@ -277,6 +278,8 @@ pub struct Changes {
     pub is_full_reset: bool,
     /// Sessions that were invalidated while holding locks, for logging.
     pub invalidated_sessions: Vec<InvalidatedSession>,
+    /// The entry that each write or deletion of a key has replaced, in their order.
+    pub replaced_keys: Vec<(KvKey, Option<Arc<KvPair>>)>,
 }
 
 /// A session that was invalidated while it held locks.
@@ -312,6 +315,7 @@ impl Changes {
         merge_sets(&mut self.topics, later.topics);
         self.is_full_reset |= later.is_full_reset;
         self.invalidated_sessions.extend(later.invalidated_sessions);
+        self.replaced_keys.extend(later.replaced_keys);
     }
 }
 

@@ -146,7 +146,7 @@ fn serialize_str_or_bytes<S: Serializer>(bytes: &[u8], serializer: S) -> Result<
 
 struct StrOrBytesVisitor;
 
-impl Visitor<'_> for StrOrBytesVisitor {
+impl<'de> Visitor<'de> for StrOrBytesVisitor {
     type Value = Vec<u8>;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -159,5 +159,10 @@ impl Visitor<'_> for StrOrBytesVisitor {
 
     fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Vec<u8>, E> {
         Ok(bytes.to_vec())
+    }
+
+    /// JSON encodes bytes as an array.
+    fn visit_seq<A: de::SeqAccess<'de>>(self, bytes: A) -> Result<Vec<u8>, A::Error> {
+        Vec::deserialize(de::value::SeqAccessDeserializer::new(bytes))
     }
 }

@@ -8,6 +8,7 @@ pub mod consumers;
 pub mod drain;
 pub mod explanation;
 pub mod history;
+pub mod key_history;
 pub mod overview;
 pub mod plan;
 pub mod problem_watch;

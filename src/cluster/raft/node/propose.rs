@@ -137,7 +137,7 @@ impl RaftNode {
         self.inner.health.ensure_writable()?;
         command.track_check_history();
         self.fetch_primary_token(principal).await;
-        let by = command.can_change_services().then(|| Attribution {
+        let by = command.needs_author().then(|| Attribution {
             source: author.source,
             accessor: author.caller.and_then(|it| self.inner.tokens.token_accessor(&(&it).into())),
             description: String::new(),

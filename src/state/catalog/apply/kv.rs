@@ -8,7 +8,7 @@ use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::SessionId;
 
-use crate::catalog::command::{KvDelete, KvDeleteTree, KvLock, KvSet, ReapTombstones};
+use crate::catalog::command::{KvDelete, KvDeleteTree, KvForget, KvLock, KvSet, ReapTombstones};
 use crate::catalog::reply::{Changes, LockFailure, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
@@ -104,7 +104,7 @@ pub(super) fn remove_key(
     key: &KvKey,
     changes: &mut Changes,
 ) {
-    catalog.remove_kv_pair(key);
+    changes.replaced_keys.push((key.clone(), catalog.remove_kv_pair(key)));
     catalog.tombstones.insert(key.clone(), revision);
     changes.rows.insert(RowKey::Tombstone(key.clone()));
     record_key_change(catalog, revision, key, changes);
@@ -146,7 +146,7 @@ fn store_pair_if_changed(
         after.modify_revision = revision;
     }
     let key = after.key.clone();
-    catalog.put_kv_pair(&Arc::new(after));
+    changes.replaced_keys.push((key.clone(), catalog.put_kv_pair(&Arc::new(after))));
     catalog.tombstones.remove(&key);
     changes.rows.insert(RowKey::Tombstone(key.clone()));
     record_key_change(catalog, revision, &key, changes);
@@ -186,8 +186,9 @@ pub(super) fn delete_tree(
     if keys.is_empty() {
         return Reply::Done(revision);
     }
-    for key in &keys {
-        catalog.remove_kv_pair(key);
+    for key in keys {
+        let before = catalog.remove_kv_pair(&key);
+        changes.replaced_keys.push((key, before));
     }
     let older: Vec<KvKey> =
         catalog.tombstones_with_prefix(prefix).map(|(key, _)| key.clone()).collect();
@@ -199,10 +200,21 @@ pub(super) fn delete_tree(
         changes.rows.insert(RowKey::Tombstone(key));
     }
     catalog.tables.kv = revision;
-    // Record only the prefix in `changes`. Recording each of up to a million deleted keys would
-    // take longer than deleting them.
+    // Add only the prefix to the sets. Inserting each of up to a million deleted keys would take
+    // longer than deleting them.
     changes.deleted_trees.insert(tree.prefix.clone());
     changes.topics.insert(Topic::KeyTree(tree.prefix.clone()));
+    Reply::Done(revision)
+}
+
+/// Counts as a change of the store, so that a history which has missed the command is discarded.
+pub(super) fn forget_versions(
+    catalog: &mut Catalog,
+    revision: Revision,
+    _: &KvForget,
+    _: &mut Changes,
+) -> Reply {
+    catalog.tables.kv = revision;
     Reply::Done(revision)
 }
 

@@ -61,9 +61,9 @@ use crate::catalog::apply::acl::auth_method;
 use crate::catalog::command::{
     AbortRestore, AclBootstrap, AclDelete, AclLogin, AclRevocationsRecord, AuthMethodDelete,
     CommitRestore, CoordinateUpdate, Deregistration, Enrolment, FailoverUpdate, JoinTokenRevoke,
-    KvDelete, KvDeleteTree, KvLock, KvSet, MachineRemove, MaintenanceEnd, MaintenanceStart,
-    PreparedQueryDelete, ReapTombstones, Registration, SessionDestroy, StageRestorePart,
-    Transaction,
+    KvDelete, KvDeleteTree, KvForget, KvLock, KvSet, MachineRemove, MaintenanceEnd,
+    MaintenanceStart, PreparedQueryDelete, ReapTombstones, Registration, SessionDestroy,
+    StageRestorePart, Transaction,
 };
 use crate::catalog::reply::{Changes, Reply};
 use crate::catalog::row::RowKey;
@@ -170,6 +170,12 @@ commands! {
         handler: kv::delete_tree(it),
         metrics: kv_metric_names("delete-tree"),
         description: format!("delete keys below `{}`", String::from_utf8_lossy(it.prefix.as_bytes())),
+    }
+    /// Removes the old values of keys from their [history](crate::key_history).
+    KvForget(KvForget) {
+        handler: kv::forget_versions(it),
+        metrics: None,
+        description: format!("forget the old values of `{}`", String::from_utf8_lossy(it.scope.as_bytes())),
     }
     /// Creates a session. The revisions in the payload are ignored.
     SessionCreate(Box<Session>) {

@@ -42,6 +42,7 @@ impl Command {
             | Self::KvRelease(_)
             | Self::KvDelete(_)
             | Self::KvDeleteTree(_)
+            | Self::KvForget(_)
             | Self::ReapTombstones(_)
             | Self::UpdateCoordinate(_)
             | Self::AutopilotSet(_)

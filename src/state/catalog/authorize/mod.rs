@@ -124,6 +124,7 @@ impl WriteAuthorizer {
             | Command::AuthMethodDelete(_)
             | Command::BindingRuleSet(_)
             | Command::BindingRuleDelete(_)
+            | Command::KvForget(_)
             | Command::StagePart(_)
             | Command::Restore(_)
             | Command::DropStaged(_)

@@ -241,7 +241,7 @@ tables! {
         label: Some("keys"),
         keys: catalog.kv.keys().cloned().map(RowKey::Key),
         value: catalog.kv.get(key)?,
-        load: |pair| catalog.put_kv_pair(&Arc::new(pair)),
+        load: |pair| drop(catalog.put_kv_pair(&Arc::new(pair))),
     }
     Tombstone(key: KvKey) {
         prefix: TOMBSTONE_TABLE,

@@ -122,7 +122,7 @@ impl RecordLoader {
     fn decode_and_insert_record(&mut self, kind: u8, record: &Value) -> Result<Value, String> {
         let catalog = &mut self.catalog;
         Ok(match kind {
-            record_type::KEY => insert_row(record, |it| catalog.put_kv_pair(it))?,
+            record_type::KEY => insert_row(record, |it| drop(catalog.put_kv_pair(it)))?,
             record_type::TOMBSTONE => {
                 // Consul keeps a key's tombstone after the key is recreated, so skip it if the key
                 // exists.
