@@ -24,6 +24,7 @@ use lictor_base::model::limits::{
 use lictor_base::model::locality::Locality;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::node::Meta;
+use lictor_state::key_history::KeyHistorySettings;
 
 use crate::acl::AclConfig;
 use crate::dns::signing::SigningConfig;
@@ -139,6 +140,8 @@ pub struct Config {
     pub containers: Option<ContainerConfig>,
     pub kubernetes: Vec<KubernetesConfig>,
     pub external_checks: ExternalCheckSettings,
+    /// `None` if the history of keys is turned off.
+    pub key_history: Option<KeyHistorySettings>,
 }
 
 /// Per-protocol bind addresses. An empty list means `client_addrs`.
@@ -271,6 +274,7 @@ impl Config {
             containers: None,
             kubernetes: Vec::new(),
             external_checks: ExternalCheckSettings::default(),
+            key_history: Some(KeyHistorySettings::default()),
         }
     }
 

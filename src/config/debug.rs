@@ -218,6 +218,12 @@ impl Config {
             "DisableHTTPUnprintableCharFilter": self.http.allows_unprintable,
             "HTTPUseCache": self.http.use_cache,
             "HTTPKVFallbackPrefixes": self.http.kv_fallback_prefixes,
+            "KeyHistory": self.key_history.as_ref().map(|it| json!({
+                "Retention": GoDuration(it.retention).to_string(),
+                "MaxSizeMB": it.bytes_max >> 20,
+                "MaxVersions": it.versions_max,
+                "ExcludedPrefixes": it.excluded_prefixes,
+            })),
             "HTTPMaxConnsPerClient": self.limits.http_max_conns_per_client,
             "RPCMaxConnsPerClient": self.limits.rpc_max_conns_per_client,
             "RequestLimitsMode": self.limits.rates.mode as u8,

@@ -136,6 +136,7 @@ async fn apply_commands(
         multiplier_min: TIMEOUT_MULTIPLIER,
         clock: clock::now,
         tokens: Arc::new(AclsDisabled),
+        key_history: None,
     };
     let raft = raft::start(options, view_channel().0).await?;
     for command in commands {

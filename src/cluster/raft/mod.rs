@@ -73,6 +73,8 @@ mod state_machine;
 
 mod log;
 
+mod key_history;
+
 mod store;
 
 mod meta;

@@ -11,6 +11,8 @@ mod external_checks;
 
 mod failure_timeout;
 
+mod key_history;
+
 pub(crate) mod roles;
 
 use std::path::PathBuf;
@@ -77,6 +79,7 @@ pub(crate) fn build_config(
     config.containers = containers::read_container_config(diagnostics, root);
     external_checks::apply(diagnostics, root, &mut config);
     config.kubernetes = kubernetes::read_kubernetes_clusters(diagnostics, root);
+    config.key_history = key_history::read_key_history(diagnostics, root);
     config.watches = watch::read_watches(diagnostics, root);
     validate_interdependent_settings(diagnostics, root, &mut config);
     config

@@ -34,6 +34,7 @@ const SERVER_KEYS: &[&str] = &[
     "external_checks",
     "history_max_size_mb",
     "history_retention",
+    "key_history",
     "kubernetes",
     "limits.kv_max_value_size",
     "limits.request_limits",

@@ -383,6 +383,19 @@ settings! {
         "kubernetes": MapOfObjects(&KUBERNETES_SCHEMA), "none", Reload;
     }
 
+    "History of keys" {
+        /// keep the [old values of keys](kv.md#undo-a-mistake) on this server; `false` deletes them
+        "key_history.enabled": Bool, "`true`", Restart;
+        /// how long a server keeps an old value
+        "key_history.retention": Duration, "`168h`", Restart;
+        /// the disk space for the history, in MiB, from 16 to 65,536
+        "key_history.max_size_mb": Integer, "256", Restart;
+        /// the old values per key, from 2 to 100
+        "key_history.max_versions": Integer, "20", Restart;
+        /// key prefixes without a history; adding one deletes its old values
+        "key_history.excluded_prefixes": Texts, "none", Restart;
+    }
+
     "Log, files and metrics" {
         /// `trace`, `debug`, `info`, `warn` or `error`
         "log_level": Text, "`info`", Reload;

@@ -76,6 +76,7 @@ pub(crate) fn build_raft_options(
         multiplier_min: config.raft_multiplier,
         clock: clock::now,
         tokens,
+        key_history: config.key_history.clone(),
     }
 }
 

@@ -11,6 +11,7 @@ use fs_err as fs;
 use crate::raft::data_dir::{DataDir, sync_dir, write_file_atomic};
 use crate::raft::dir_swap;
 use crate::raft::error::RaftNodeError;
+use crate::raft::key_history::remove_key_history;
 use crate::raft::log::disk::LogDatabase;
 use crate::raft::store::to_io_error;
 use crate::raft::types::Vote;
@@ -34,6 +35,7 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             bytes => serde_json::from_slice(&bytes?).map_err(io::Error::from)?,
         };
+        remove_key_history(&self.path)?;
         let log_path = self.path.join("raft");
         for path in [&log_path, &self.catalog_database_path()] {
             dir_swap::remove_replaceable_dir(path)?;

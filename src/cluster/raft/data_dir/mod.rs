@@ -12,6 +12,7 @@
 //! | `watermark` | the last log position known to be durable |
 //! | `raft/` | the log |
 //! | `state/` | the mirror (the on-disk copy of the catalog) |
+//! | `key-history/` | the old values of keys |
 //! | `state.damaged/` | an unreadable mirror, set aside when it was rebuilt from the log |
 //!
 //! The watermark is created before the log, so a log without a watermark indicates data loss.

@@ -60,7 +60,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for DiskStoreBuil
         let data_dir = DataDir::open(dir.path()).unwrap();
         let health = Arc::new(DiskHealth::new(None, 0));
         let RaftStorage { log, state, mirror_writer, .. } =
-            open_storage(data_dir, health, spawn_log_writer).unwrap();
+            open_storage(data_dir, health, None, spawn_log_writer).unwrap();
         Ok((dir, log, StateMachine::new(state, Arc::new(view_channel().0), mirror_writer)))
     }
 }
@@ -205,7 +205,7 @@ async fn truncated_log_reopens() {
     let dir = tempfile::tempdir().unwrap();
     let open = || {
         let data_dir = DataDir::open(dir.path()).unwrap();
-        open_storage(data_dir, Arc::new(DiskHealth::new(None, 0)), spawn_log_writer).unwrap()
+        open_storage(data_dir, Arc::new(DiskHealth::new(None, 0)), None, spawn_log_writer).unwrap()
     };
     let storage = open();
     let mut log = storage.log.clone();

@@ -79,7 +79,8 @@ impl RaftNode {
         stopped.map_err(|source| RaftNodeError::MirrorWrite { path, source })?;
         let Some(data_dir) = inner.data_dir.lock().clone() else { return Ok(()) };
         inner.health.clear_failure();
-        let storage = open_storage_async(data_dir, &inner.health).await?;
+        let storage =
+            open_storage_async(data_dir, &inner.health, inner.key_history.clone()).await?;
         inner.contact.reset_leader_commit_index();
         let network = inner.network.clone();
         let publisher = Arc::clone(&inner.publisher);

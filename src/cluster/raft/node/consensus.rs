@@ -85,6 +85,9 @@ impl Consensus {
             Arc::clone(&mirror_writer),
             transfers,
         )));
+        if let Some(history) = &mirror_writer.key_history {
+            tasks.spawn(in_current_sim_process(Arc::clone(history).run()));
+        }
         let metrics_rx = raft.metrics();
         let tasks = Mutex::new(tasks);
         Ok(Self {

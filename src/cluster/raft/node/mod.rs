@@ -55,6 +55,8 @@ mod progress;
 
 mod snapshot;
 
+mod old_values;
+
 pub(in crate::raft) mod test_hooks;
 
 use std::net::SocketAddr;
@@ -78,6 +80,7 @@ use lictor_state::cluster::{
     ClusterStatus, LeaderContact, Leadership, PeerChange, PeerReport, ProposeError, ProposeFuture,
     Proposer, RaftPeer, ReadConsistency, RpcTransport, SessionRenewals,
 };
+use lictor_state::key_history::KeyHistorySettings;
 use lictor_state::publish::ViewPublisher;
 use openraft::RaftMetrics;
 use parking_lot::Mutex;
@@ -89,6 +92,7 @@ use tokio_util::sync::CancellationToken;
 use crate::raft::data_dir::DataDir;
 use crate::raft::error::RaftNodeError;
 use crate::raft::health::{DiskHealth, DiskRecovery};
+use crate::raft::key_history::KeyHistoryOptions;
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::bootstrap::ClusterBootstrapper;
 use crate::raft::node::consensus::Consensus;
@@ -130,6 +134,14 @@ pub struct RaftOptions {
     pub clock: fn() -> Now,
     /// Resolves the tokens of writes.
     pub tokens: Arc<dyn TokenResolver>,
+    /// `None` turns the history of keys off, and deletes it.
+    pub key_history: Option<KeyHistorySettings>,
+}
+
+impl RaftOptions {
+    pub(in crate::raft) fn key_history_options(&self) -> Option<KeyHistoryOptions> {
+        self.key_history.clone().map(|settings| KeyHistoryOptions { settings, clock: self.clock })
+    }
 }
 
 /// A cloneable handle to a running Raft node.
@@ -186,6 +198,7 @@ struct RaftNodeInner {
     /// How long a write or read waits for a leader.
     leader_timeout: Duration,
     clock: fn() -> Now,
+    key_history: Option<KeyHistoryOptions>,
     tokens: Arc<dyn TokenResolver>,
     /// The sessions renewed while this server is the leader.
     renewals: SessionRenewals,

@@ -26,6 +26,7 @@ use crate::raft::config::RaftTiming;
 use crate::raft::data_dir::{DataDir, OpenedLog, random_node_id};
 use crate::raft::error::{CorruptionError, RaftNodeError};
 use crate::raft::health::{DiskHealth, FREE_BYTES_MIN};
+use crate::raft::key_history::{KeyHistory, KeyHistoryOptions, remove_key_history};
 use crate::raft::log::LogStore;
 use crate::raft::network::PeerNetwork;
 use crate::raft::node::bootstrap::ClusterBootstrapper;
@@ -63,10 +64,11 @@ pub fn start(
         let data_dir = options.data_dir.take();
         let path = data_dir.as_ref().map(|data_dir| data_dir.path().to_owned());
         let health = Arc::new(DiskHealth::new(path, FREE_BYTES_MIN));
+        let history = options.key_history_options();
         let storage = match data_dir {
-            None => create_memory_storage(&health),
+            None => create_memory_storage(&health, history),
             Some(data_dir) => {
-                open_storage_async(apply_peers_file(data_dir).await?, &health).await?
+                open_storage_async(apply_peers_file(data_dir).await?, &health, history).await?
             }
         };
         Box::pin(start_with_storage(options, publisher, health, storage)).await
@@ -89,8 +91,13 @@ pub(in crate::raft) struct RaftStorage {
     pub(in crate::raft) mirror_writer: Arc<MirrorWriter>,
 }
 
-fn create_memory_storage(health: &Arc<DiskHealth>) -> RaftStorage {
-    let mirror_writer = Arc::new(MirrorWriter::new(None, Replica::default(), Arc::clone(health)));
+fn create_memory_storage(
+    health: &Arc<DiskHealth>,
+    history: Option<KeyHistoryOptions>,
+) -> RaftStorage {
+    let mirror_writer = MirrorWriter::new(None, Replica::default(), Arc::clone(health));
+    let mirror_writer =
+        Arc::new(mirror_writer.with_key_history(history.map(KeyHistory::in_memory)));
     let log = LogStore::in_memory();
     let state = Replica::default();
     RaftStorage {
@@ -108,9 +115,10 @@ fn create_memory_storage(health: &Arc<DiskHealth>) -> RaftStorage {
 pub(super) async fn open_storage_async(
     data_dir: DataDir,
     health: &Arc<DiskHealth>,
+    history: Option<KeyHistoryOptions>,
 ) -> Result<RaftStorage, RaftNodeError> {
     let health = Arc::clone(health);
-    let open = move || open_storage(data_dir, health, spawn_log_writer);
+    let open = move || open_storage(data_dir, health, history, spawn_log_writer);
     tokio::task::spawn_blocking(open).await.map_err(consensus_error)?
 }
 
@@ -128,6 +136,7 @@ pub(in crate::raft) fn spawn_log_writer(
 pub(in crate::raft) fn open_storage(
     data_dir: DataDir,
     health: Arc<DiskHealth>,
+    history: Option<KeyHistoryOptions>,
     spawn_writer: impl FnOnce(OpenedLog, Arc<DiskHealth>) -> io::Result<LogStore>,
 ) -> Result<RaftStorage, RaftNodeError> {
     data_dir.finish_discard()?;
@@ -162,7 +171,14 @@ pub(in crate::raft) fn open_storage(
         return Err(RaftNodeError::CorruptMirror { path, source });
     }
     let log = spawn_writer(log, Arc::clone(&health)).map_err(RaftNodeError::SpawnThread)?;
-    let mirror_writer = Arc::new(MirrorWriter::new(Some(mirror), state.clone(), health));
+    let history = history.map(|options| {
+        KeyHistory::on_disk(options, &state.catalog, (data_dir.path(), id), Arc::clone(&health))
+    });
+    if history.is_none() {
+        remove_key_history(data_dir.path())?;
+    }
+    let mirror_writer = MirrorWriter::new(Some(mirror), state.clone(), health);
+    let mirror_writer = Arc::new(mirror_writer.with_key_history(history));
     let cluster = Arc::new(ClusterIdStore::open(data_dir.path().to_owned())?);
     let stored_age = StoredAge::load(data_dir.path(), state.catalog.table_revisions().clock);
     let data_path = Some(data_dir.path().to_owned());
@@ -180,6 +196,7 @@ pub(in crate::raft) async fn start_with_storage(
     let id = storage.id;
     let data_dir = storage.data_dir.take();
     let data_path = storage.data_path.take();
+    let key_history = options.key_history_options();
     let network =
         PeerNetwork::new(id, Arc::clone(&storage.cluster), Arc::clone(&options.transport));
     let publisher = Arc::new(publisher);
@@ -230,6 +247,7 @@ pub(in crate::raft) async fn start_with_storage(
             is_stopping: AtomicBool::new(false),
             leader_timeout: options.leader_timeout,
             clock: options.clock,
+            key_history,
             tokens: options.tokens,
             renewals: SessionRenewals::default(),
             admit_forwarded_write: std::sync::OnceLock::new(),

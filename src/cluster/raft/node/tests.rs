@@ -42,6 +42,7 @@ fn test_options(data_dir: Option<&Path>) -> RaftOptions {
         multiplier_min: 1,
         tokens: Arc::new(lictor_state::acl::AclsDisabled),
         clock: || Now(7),
+        key_history: Some(lictor_state::key_history::KeyHistorySettings::default()),
     }
 }
 
@@ -425,7 +426,7 @@ pub(super) async fn start_with_write_hook(
             health,
         )
     };
-    let storage = open_storage(data_dir, Arc::clone(&health), spawn_writer).unwrap();
+    let storage = open_storage(data_dir, Arc::clone(&health), None, spawn_writer).unwrap();
     let (publisher, reader) = view_channel();
     (
         Box::pin(start_with_storage(test_options(None), publisher, health, storage)).await.unwrap(),
@@ -606,7 +607,7 @@ async fn full_disk_rejects_writes_before_failing() {
     let dir = tempfile::tempdir().unwrap();
     let health = Arc::new(DiskHealth::new(Some(dir.path().to_owned()), u64::MAX));
     let data_dir = DataDir::open(dir.path()).unwrap();
-    let storage = open_storage(data_dir, Arc::clone(&health), spawn_log_writer).unwrap();
+    let storage = open_storage(data_dir, Arc::clone(&health), None, spawn_log_writer).unwrap();
     let (publisher, reader) = view_channel();
     let node =
         Box::pin(start_with_storage(test_options(None), publisher, health, storage)).await.unwrap();

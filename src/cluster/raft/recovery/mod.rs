@@ -27,6 +27,7 @@ use crate::raft::cluster_id::ClusterIdStore;
 use crate::raft::data_dir::{DataDir, OpenedLog, sync_dir, write_file_atomic};
 use crate::raft::error::RaftNodeError;
 use crate::raft::health::{DiskHealth, FREE_BYTES_MIN};
+use crate::raft::key_history::remove_key_history;
 use crate::raft::lineage::record_recovery;
 use crate::raft::state_machine::mirror::{CatalogMirror, DirtyRows};
 use crate::raft::state_machine::state::Replica;
@@ -63,6 +64,8 @@ pub(in crate::raft) fn apply_peers_file_blocking(data_dir: &DataDir) -> Result<(
         }
         ClusterIdStore::write_random_cluster_id(data_dir.path())?;
     }
+    // The lost servers may have acknowledged changes that this history lacks.
+    remove_key_history(data_dir.path())?;
     write_file_atomic(data_dir.path(), RECOVERY_MARKER_FILE, "")?;
     fs::remove_file(&path)?;
     sync_dir(&data_dir.path().join("raft"))?;

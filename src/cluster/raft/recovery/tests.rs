@@ -125,6 +125,7 @@ async fn start_server(
         multiplier_min: 1,
         tokens: Arc::new(lictor_state::acl::AclsDisabled),
         clock: || Now(7),
+        key_history: None,
     };
     let node = start(options, publisher).await?;
     net.listen(address, Arc::new(node.clone()));

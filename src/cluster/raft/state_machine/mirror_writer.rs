@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use crate::raft::error::catch_io_panic;
 use crate::raft::health::DiskHealth;
+use crate::raft::key_history::KeyHistory;
 use crate::raft::state_machine::log_sizes::LogSizeIndex;
 use crate::raft::state_machine::mirror::{CatalogMirror, DirtyRows};
 use crate::raft::state_machine::state::Replica;
@@ -37,6 +38,8 @@ pub(in crate::raft) struct MirrorWriter {
     /// of a write.
     mirror: Mutex<Option<CatalogMirror>>,
     is_on_disk: bool,
+    /// Saved before the mirror, so that the log can refill it. `None` if it is turned off.
+    pub(in crate::raft) key_history: Option<Arc<KeyHistory>>,
     /// The fjall sequence number of the first unsynced write batch, which a simulated power loss
     /// may discard.
     first_unsynced_seqno: std::sync::atomic::AtomicU64,
@@ -90,11 +93,16 @@ impl MirrorWriter {
             snapshot_built: Notify::new(),
             mirror: Mutex::new(mirror),
             is_on_disk,
+            key_history: None,
             health,
             purge_entries,
             purge_bytes,
             retention_bytes,
         }
+    }
+
+    pub(in crate::raft) fn with_key_history(self, history: Option<KeyHistory>) -> Self {
+        Self { key_history: history.map(Arc::new), ..self }
     }
 
     /// Makes the log purge after only a few entries, for tests. With `purges_eagerly`, no entries
@@ -112,7 +120,7 @@ impl MirrorWriter {
     /// Closes the catalog database without flushing it, as a power loss would. Returns the fjall
     /// sequence number of the first write batch that was not synced.
     pub(in crate::raft) fn simulate_power_loss(&self) -> u64 {
-        drop(self.mirror.lock().take());
+        self.close_databases();
         self.first_unsynced_seqno.load(std::sync::atomic::Ordering::Relaxed)
     }
 
@@ -167,11 +175,13 @@ impl MirrorWriter {
 
     /// Writes the pending changes to the database without syncing it.
     async fn flush(self: &Arc<Self>) -> io::Result<()> {
+        self.save_key_history().await;
         self.run_on_catalog_database(Self::write_pending).await
     }
 
     /// Writes the pending changes to the database and syncs it.
     pub(in crate::raft) async fn flush_and_sync(self: &Arc<Self>) -> io::Result<()> {
+        self.save_key_history().await;
         self.run_on_catalog_database(|writer, mirror| {
             let mirror = writer.write_pending(mirror)?;
             mirror.sync()?;
@@ -198,9 +208,20 @@ impl MirrorWriter {
             return result;
         }
         let writer = Arc::clone(self);
-        let close = spawn_blocking(move || drop(writer.mirror.lock().take()));
+        let close = spawn_blocking(move || writer.close_databases());
         close.await.map_err(io::Error::other)?;
         result
+    }
+
+    fn close_databases(&self) {
+        drop(self.mirror.lock().take());
+        self.key_history.iter().for_each(|it| it.close());
+    }
+
+    async fn save_key_history(&self) {
+        if let Some(history) = &self.key_history {
+            history.save_before_mirror().await;
+        }
     }
 
     /// Flushes changes, triggers log purges and compacts the database, until it is dropped or an
@@ -306,6 +327,7 @@ impl MirrorWriter {
             let dirty = pending.take_dirty_rows();
             (pending.state.clone(), dirty)
         };
+        self.key_history.iter().for_each(|it| it.sync_before_mirror());
         let mirror = mirror.write(&state, &dirty, &self.health)?;
         if dirty.is_all_dirty {
             // The new database is synced, and has its own sequence numbers.
@@ -321,6 +343,7 @@ impl MirrorWriter {
     async fn compact(self: &Arc<Self>, is_quiet: bool) -> io::Result<()> {
         self.run_on_catalog_database(move |writer, mirror| {
             let state = writer.latest_applied_state();
+            writer.key_history.iter().for_each(|it| it.sync_before_mirror());
             let health = &writer.health;
             let mirror = if is_quiet { mirror.shrink(&state, health)? } else { mirror };
             mirror.compact_if_bloated(&state, health)

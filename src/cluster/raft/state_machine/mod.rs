@@ -118,7 +118,7 @@ impl StateMachine {
                 let command = encoded.command();
                 let level = encoded.level();
                 let by = encoded.changed_by().map(|by| catalog.add_token_description(by));
-                let (reply, changes) = if matches!(command, Command::Restore(_)) {
+                let (reply, mut changes) = if matches!(command, Command::Restore(_)) {
                     free_in_background(catalog);
                     block_in_place(|| apply_at_level(catalog, revision, now, command, level))
                 } else {
@@ -130,6 +130,15 @@ impl StateMachine {
                 self.state
                     .position
                     .raise_revision_offset(revision, self.state.catalog.table_revisions().applied);
+                let replaced_keys = std::mem::take(&mut changes.replaced_keys);
+                if let Some(history) = &self.mirror_writer.key_history {
+                    history.record_command(
+                        &self.state.catalog,
+                        command,
+                        replaced_keys,
+                        by.as_ref(),
+                    );
+                }
                 let has_rows = changes.topics.iter().any(|it| {
                     matches!(it, Topic::Node(_) | Topic::Service(_) | Topic::Maintenance)
                 });
@@ -220,6 +229,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         state.position.applied = meta.last_log_id;
         state.position.membership = meta.last_membership.clone();
         state.position.index_base = snapshot.index_base;
+        if let Some(history) = &self.mirror_writer.key_history {
+            history.record_snapshot(&state.catalog);
+        }
         self.mirror_writer.install_snapshot(state.clone()).await?;
         free_in_background(&self.state.catalog);
         self.state = state;

@@ -1,5 +1,5 @@
-//! Wraps a fjall database with one keyspace for rows and one for metadata, as used for `raft/` and
-//! `state/`.
+//! Wraps a fjall database with one keyspace for rows and one for metadata, as used for `raft/`,
+//! `state/` and `key-history/`.
 //!
 //! The design works around these fjall behaviors:
 //!
@@ -54,6 +54,26 @@ pub(in crate::raft) struct FjallStore {
 impl FjallStore {
     /// Opens or creates the database.
     pub(in crate::raft) fn open(options: StoreOptions) -> Result<Self, fjall::Error> {
+        let (store, last) = Self::recover_and_open(options)?;
+        // fjall syncs the journal before it writes the same rows to a table file, so a crash cannot
+        // leave a table newer than the journal. If one is newer, the journal has lost synced
+        // batches and the tables may hold only parts of them, so refuse to open the database.
+        let tables = [&store.rows, &store.meta].map(|rows| rows.tree.get_highest_persisted_seqno());
+        if last.is_some() && last < tables.into_iter().max().flatten() {
+            return Err(fjall::Error::Unrecoverable);
+        }
+        Ok(store)
+    }
+
+    /// Opens or creates a database whose tables may be newer than its journal.
+    pub(in crate::raft) fn open_with_ingested_rows(
+        options: StoreOptions,
+    ) -> Result<Self, fjall::Error> {
+        Ok(Self::recover_and_open(options)?.0)
+    }
+
+    /// Also returns the journal's last sequence number.
+    fn recover_and_open(options: StoreOptions) -> Result<(Self, Option<u64>), fjall::Error> {
         dir_swap::recover_interrupted_swap(&options.path)?;
         if !options.path.exists() {
             Self::create_replacement_database(&options, |_new| Ok(()))?;
@@ -67,15 +87,7 @@ impl FjallStore {
         // Sync the parent directory, in case an earlier replacement failed between its rename and
         // its sync.
         options.path.parent().map_or(Ok(()), sync_dir)?;
-        let store = Self::open_database(options)?;
-        // fjall syncs the journal before it writes the same rows to a table file, so a crash cannot
-        // leave a table newer than the journal. If one is newer, the journal has lost synced
-        // batches and the tables may hold only parts of them, so refuse to open the database.
-        let tables = [&store.rows, &store.meta].map(|rows| rows.tree.get_highest_persisted_seqno());
-        if last.is_some() && last < tables.into_iter().max().flatten() {
-            return Err(fjall::Error::Unrecoverable);
-        }
-        Ok(store)
+        Ok((Self::open_database(options)?, last))
     }
 
     /// Durably replaces this database with a new one, which `fill(old, new)` populates. The caller
