@@ -6,6 +6,7 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use lictor_base::model::marker::NO_DATACENTER_PATH;
+use lictor_base::model::report::key_history::KeyHistoryError;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_state::acl::stored::ANONYMOUS_ACCESSOR;
 use lictor_state::acl::{Denial, TokenError};
@@ -75,6 +76,9 @@ pub(crate) enum ApiError {
     Rejected(Rejection),
     #[error(transparent)]
     Agent(#[from] AgentError),
+    /// The history of keys is turned off (409), or cannot be read (500).
+    #[error(transparent)]
+    KeyHistory(#[from] KeyHistoryError),
     /// A bug in lictor (500).
     #[error("internal error: {0}")]
     Internal(String),
@@ -163,7 +167,9 @@ impl ApiError {
             Self::Busy(_) => StatusCode::SERVICE_UNAVAILABLE,
             Self::TooManyRequests(_) => StatusCode::TOO_MANY_REQUESTS,
             Self::BodyTimeout(_) => StatusCode::REQUEST_TIMEOUT,
+            Self::KeyHistory(KeyHistoryError::Disabled) => StatusCode::CONFLICT,
             Self::Refused(_)
+            | Self::KeyHistory(KeyHistoryError::Unavailable(_))
             | Self::Filter(_)
             | Self::NoPathToDatacenter
             | Self::Rejected(_)

@@ -91,6 +91,7 @@ use lictor_base::model::report::audit::{AuditQuery, AuditReport, Credential, Req
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecords};
 use lictor_base::model::report::explanation::{DnsExplanation, ExplainRequest};
 use lictor_base::model::report::history::{HistoryExtract, HistoryQuery};
+use lictor_base::model::report::key_history::{KeyHistoryError, KeyHistoryQuery, KeyHistoryReport};
 use lictor_base::model::report::recent_changes::{Author, RecentChanges};
 use lictor_base::model::time::Now;
 use lictor_config::{ConfigOutline, DownPolicy, LogLevel, ReloadCount, ReloadOutcome, UiSettings};
@@ -247,6 +248,14 @@ pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
         _caller: &'a Principal,
     ) -> BoxFuture<'a, (AuditReport, bool)> {
         Box::pin(async { Default::default() })
+    }
+    /// Reads the history of keys at the server that has the longest.
+    fn query_key_history<'a>(
+        &'a self,
+        _query: KeyHistoryQuery,
+        _caller: &'a Principal,
+    ) -> BoxFuture<'a, Result<KeyHistoryReport, KeyHistoryError>> {
+        Box::pin(async { Err(KeyHistoryError::Disabled) })
     }
     /// Collects the history of services from all servers.
     fn collect_histories(&self, query: HistoryQuery) -> FanOutFuture<'_, Vec<HistoryExtract>>;

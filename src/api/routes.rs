@@ -6,8 +6,8 @@ use crate::endpoint::acl::VerifierCache;
 use crate::endpoint::deletions::DeletionLog;
 use crate::endpoint::{
     acl, agent, audit, catalog, consumers, coordinate, dns, event, external, failover, health,
-    history, kv, maintenance, mesh, metrics, operator, plan, query, session, snapshot, status, txn,
-    ui,
+    history, kv, kv_history, maintenance, mesh, metrics, operator, plan, query, session, snapshot,
+    status, txn, ui,
 };
 use crate::read::pool::ReadPool;
 use crate::relay::cache::ResponseCache;
@@ -35,6 +35,7 @@ pub fn router(options: ApiOptions, services: ApiServices) -> Router {
         .merge(external::routes())
         .merge(consumers::routes())
         .merge(history::routes())
+        .merge(kv_history::routes())
         .merge(health::routes())
         .merge(coordinate::routes())
         .merge(event::routes())

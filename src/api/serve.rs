@@ -22,6 +22,7 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::ReadConsistency;
 
+use crate::endpoint::kv_history::HISTORY_ROUTE;
 use crate::error::ApiError;
 use crate::not_found::collapse_slashes;
 use crate::read::revocation::{
@@ -95,7 +96,10 @@ impl HttpRules {
         // Normalize the path, so that neither percent-encoding nor a repeated slash bypasses
         // `blocked_prefixes`.
         let path = collapse_slashes(&decode_percent_lossy(path));
-        self.blocked_prefixes.iter().any(|prefix| path.starts_with(prefix))
+        let is_blocked = |path: &str| self.blocked_prefixes.iter().any(|it| path.starts_with(it));
+        // A rule that blocks keys also blocks their old values.
+        let key = path.strip_prefix(HISTORY_ROUTE);
+        is_blocked(&path) || key.is_some_and(|key| is_blocked(&format!("/v1/kv/{key}")))
     }
 }
 

@@ -25,6 +25,7 @@ use lictor_base::model::report::audit::{AuditQuery, AuditReport};
 use lictor_base::model::report::consumers::ConsumerRecords;
 use lictor_base::model::report::explanation::ExplainRequest;
 use lictor_base::model::report::history::{HistoryExtract, HistoryQuery};
+use lictor_base::model::report::key_history::{KeyHistoryError, KeyHistoryQuery, KeyHistoryReport};
 use lictor_base::model::report::recent_changes::RecentChanges;
 use lictor_base::model::time::Now;
 use lictor_base::platform::host;
@@ -402,6 +403,14 @@ impl AgentBackend for RunningAgentHandle {
         caller: &'a Principal,
     ) -> BoxFuture<'a, (AuditReport, bool)> {
         Box::pin(self.diagnostics.collect_audit_records(&*self.tokens, query, caller))
+    }
+
+    fn query_key_history<'a>(
+        &'a self,
+        query: KeyHistoryQuery,
+        caller: &'a Principal,
+    ) -> BoxFuture<'a, Result<KeyHistoryReport, KeyHistoryError>> {
+        Box::pin(self.diagnostics.query_key_history(&*self.tokens, query, caller))
     }
 
     fn collect_missing_acl_rules(&self, client: Principal) -> FanOutFuture<'_, Vec<MissingRule>> {

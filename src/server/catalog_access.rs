@@ -153,6 +153,7 @@ impl CatalogAccess {
             (&resolver, missing),
             rpc,
         );
+        diagnostics.raft.get_or_init(|| raft.clone());
         if let Some(auditor) = diagnostics.auditor() {
             raft.audit_commands(&auditor);
         }

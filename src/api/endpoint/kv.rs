@@ -267,14 +267,14 @@ async fn propose_kv_write(
     json(call.pretty, &api.propose(call, command).await?)
 }
 
-fn parse_key(path: &[u8]) -> Result<KvKey, ApiError> {
+pub(super) fn parse_key(path: &[u8]) -> Result<KvKey, ApiError> {
     if path.is_empty() {
         return Err(ApiError::invalid("Missing key name"));
     }
     KvKey::new(path).map_err(|error| ApiError::Invalid(format!("Invalid key name: {error}")))
 }
 
-fn parse_u64_param(call: &ApiCall, name: &str) -> Result<Option<u64>, ApiError> {
+pub(super) fn parse_u64_param(call: &ApiCall, name: &str) -> Result<Option<u64>, ApiError> {
     call.params.first_value(name).map(parse_number).transpose()
 }
 

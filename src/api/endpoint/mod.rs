@@ -15,6 +15,8 @@ pub(crate) mod health;
 
 pub(crate) mod kv;
 
+pub(crate) mod kv_history;
+
 pub(crate) mod deletions;
 
 pub(crate) mod session;

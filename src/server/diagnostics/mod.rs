@@ -16,6 +16,7 @@ mod denied_queries;
 mod recent_changes;
 
 mod history;
+mod key_history;
 mod missing_rules;
 
 pub(crate) mod listeners;
@@ -26,7 +27,7 @@ pub(crate) mod reachability;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,7 +38,9 @@ use lictor_base::model::principal::{Principal, RemotePrincipal};
 use lictor_base::model::report::audit::AuditQuery;
 use lictor_base::model::report::consumers::{ConsumerLog, ConsumerRecord};
 use lictor_base::model::report::history::HistoryQuery;
+use lictor_base::model::report::key_history::{KeyHistoryQuery, KeyScope};
 use lictor_base::model::time::Now;
+use lictor_cluster::raft::RaftNode;
 use lictor_cluster::remote::{decode_message, encode_message};
 use lictor_config::Config;
 use lictor_state::acl::{Authorizer, MissingRule, MissingRules, TokenResolver};
@@ -58,6 +61,8 @@ pub(crate) struct ClusterDiagnostics {
     started: Now,
     is_server: bool,
     pub(crate) history: HistoryRecorder,
+    /// Has the history of keys. It is not set on a client agent.
+    pub(crate) raft: OnceLock<RaftNode>,
     /// `None` on a client agent, and if the audit log is turned off.
     pub(crate) audit: Option<AuditLog>,
     /// ACL rules that tokens used on this agent would need if the default policy were `deny`.
@@ -100,6 +105,10 @@ enum DiagnosticsRequest {
     Audit(AuditQuery, RemotePrincipal),
     /// Records that this server leaves at the request of the principal, which needs `agent:write`.
     Leave(NodeName, RemotePrincipal),
+    /// Requests the gaps in the history of these keys.
+    KeyHistoryGaps(KeyScope),
+    /// Requests the part of the history of keys that the principal may read.
+    KeyHistory(KeyHistoryQuery, RemotePrincipal),
 }
 
 impl ClusterDiagnostics {
@@ -117,6 +126,7 @@ impl ClusterDiagnostics {
             audit: AuditLog::new(config, node, reader, tokens, Arc::clone(&proposer)),
             is_server: config.server,
             history: HistoryRecorder::new(config, node, reader.clone(), Arc::clone(&proposer)),
+            raft: OnceLock::new(),
             local_missing,
             reported_missing: MissingRules::default(),
             consumers: (!config.settings.disable_consumer_tracking).then(Arc::default),
@@ -160,6 +170,12 @@ impl ClusterDiagnostics {
             }
             DiagnosticsRequest::Leave(server, caller) => {
                 Ok(encode_message(&self.record_leave(tokens, server, &(&caller).into()).await?))
+            }
+            DiagnosticsRequest::KeyHistoryGaps(scope) => {
+                Ok(encode_message(&self.list_own_key_history_gaps(scope).await))
+            }
+            DiagnosticsRequest::KeyHistory(query, caller) => {
+                Ok(encode_message(&self.serve_key_history(tokens, query, &(&caller).into()).await?))
             }
             DiagnosticsRequest::Lookups(records) => {
                 self.store_lookups(records);
@@ -209,8 +225,11 @@ impl ClusterDiagnostics {
     ) -> Result<T, RpcError> {
         let method = RpcMethod::Diagnostics;
         let body = encode_message(request);
-        let is_audit = matches!(request, DiagnosticsRequest::Audit(..));
-        let timeout = if is_audit { audit::READ_TIMEOUT } else { RESPONSE_TIMEOUT };
+        let timeout = match request {
+            DiagnosticsRequest::Audit(..) => audit::READ_TIMEOUT,
+            DiagnosticsRequest::KeyHistory(..) => key_history::READ_TIMEOUT,
+            _ => RESPONSE_TIMEOUT,
+        };
         let call = RpcCall { method, body, timeout, connect_timeout: CONNECT_TIMEOUT };
         decode_message(&self.transport.call(server, call).await?)
     }

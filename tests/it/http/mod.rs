@@ -537,7 +537,7 @@ http_files! {
     events extended_fields external failover field_sizes filter_bad filter_endpoints
     filter_instances filter_nodes hand_written hand_written_ours held_back_body hidden_nodes indexes
     internal_ui keyring kv_bytes
-    kv_cas kv_lock kv_lock_delay kv_raw kv_recurse_keys long_texts maintenance maintenance_acl
+    kv_cas kv_history kv_history_disabled kv_lock kv_lock_delay kv_raw kv_recurse_keys long_texts maintenance maintenance_acl
     maintenance_replace_checks mesh mesh_kept mesh_newer methods not_unicode null_values operator
     operator_ours overview prepared_peers prepared_queries pretty read_parameters
     regular_expressions request_limits

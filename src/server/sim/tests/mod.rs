@@ -60,6 +60,8 @@ mod gossip_key;
 
 mod history;
 
+mod key_history;
+
 use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
