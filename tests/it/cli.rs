@@ -36,8 +36,8 @@ mod without_an_agent {
 
 mod with_an_agent {
     each_file! { "tests/cli/agent", "txt", |path| super::check_transcript_with_agent(path, "disable_remote_exec = false", &[]),
-        catalog catalog_consumers cluster compare dig drain event exec explain failover files join kv lock
-        maint maint_cluster monitor operator register rtt slips snapshot status text watch
+        catalog catalog_consumers cluster compare dig drain event exec explain failover files join kv kv_history
+        kv_sync lock maint maint_cluster monitor operator register rtt slips snapshot status text watch
     }
 }
 
@@ -66,7 +66,7 @@ mod with_tokens {
     }
 
     each_file! { "tests/cli/acl", "txt", check_transcript,
-        acl audit keys login plan shared_maintenance templates token_update
+        acl audit keys kv_history login plan shared_maintenance templates token_update
     }
 }
 

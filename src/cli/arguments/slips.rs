@@ -155,15 +155,16 @@ const COMMAND_FLAGS_WITH_EMPTY_VALUE: [(&str, &str); 12] = [
 ];
 
 /// The index from which a command's positional arguments may be empty.
-const ARGUMENTS_WITH_EMPTY_VALUE: [(&str, usize); 7] = [
+const ARGUMENTS_WITH_EMPTY_VALUE: [(&str, usize); 8] = [
     // An empty token removes the agent's token.
     ("acl set-agent-token", 1),
     // The agents check their own flags.
     ("dev", 0),
     ("event", 0),
     ("exec", 1),
-    // The command itself demands `-force` for an empty prefix.
+    // These two demand `-force` for an empty prefix.
     ("kv delete", 0),
+    ("kv undo", 0),
     ("kv put", 1),
     ("lock", 2),
 ];

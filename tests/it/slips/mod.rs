@@ -156,6 +156,7 @@ impl Site {
             let response = agent.http_ok("PUT", &format!("/v1/{path}?token={MANAGEMENT}"), body);
             response.parse().unwrap_or_default()
         };
+        put("kv/app/color", "green");
         put("kv/app/color", "blue");
         put("agent/service/register", r#"{"Name": "web"}"#);
         put("acl/policy", r#"{"Name": "web"}"#);
@@ -175,6 +176,8 @@ impl Site {
         let inputs = tempfile::tempdir().unwrap();
         let recorder = WriteRecorder::start(agent.http, MANAGEMENT);
         fs_err::write(inputs.path().join("web.hcl"), r#"service { name = "web" }"#).unwrap();
+        fs_err::create_dir(inputs.path().join("settings")).unwrap();
+        fs_err::write(inputs.path().join("settings/size"), "1").unwrap();
         let binding_rule = rule["ID"].as_str().unwrap().to_owned();
         let uuid_or_time = Regex::new("[0-9a-f-]{36}|[0-9][0-9T:-]{13,}").unwrap();
         let site = Self {
@@ -262,9 +265,13 @@ join: 127.0.0.1:1
 keyring: -install=pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=
 kv delete: app/color
 kv delete: -recurse app/
+kv history: -forget app/color
+kv history: -forget -recurse app/
 kv import: -prefix=copy [{"key":"a"}]
 kv put: app/color red
 kv put: -cas -modify-index=1 app/color red
+kv sync: -delete $INPUTS/settings app/
+kv undo: app/color
 leave:
 lock: -timeout=1s jobs/backup true
 login: -method=sso -bearer-token-file=$INPUTS/web.hcl -token-sink-file=token

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use lictor_base::model::http::is_default_tenant;
 use lictor_base::util::redact::redact;
 use lictor_base::util::text;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC};
 
 use crate::arguments::parse_go_bool;
 use crate::client::ClientFlags;
@@ -158,8 +158,8 @@ fn require_default_tenant(env: &dyn Fn(&str) -> Option<String>) -> Result<(), Cl
 }
 
 /// Percent-encodes a query parameter value or a path segment.
-pub(crate) fn percent_encode(text: &str) -> String {
-    utf8_percent_encode(text, ENCODE_SET).to_string()
+pub(crate) fn percent_encode(text: impl AsRef<[u8]>) -> String {
+    percent_encoding::percent_encode(text.as_ref(), ENCODE_SET).to_string()
 }
 
 /// Returns the ACL token, or the name of an empty token file. `-token` takes precedence over

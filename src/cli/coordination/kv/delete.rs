@@ -1,11 +1,10 @@
 //! Implements `lictor kv delete`, which deletes a key or all keys under a prefix.
 
 use clap::Args;
-use lictor_base::util::list::abbreviate_list;
 use lictor_base::util::terminal::quote_for_shell;
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
-use crate::coordination::kv::{key_url_path, missing_key_error, parse_key_or_prefix};
+use crate::coordination::kv::{key_url_path, list_keys, missing_key_error, parse_key_or_prefix};
 use crate::error::CliError;
 use crate::output::Output;
 
@@ -92,7 +91,7 @@ fn require_clear_prefix(client: &AgentClient, context: &str, prefix: &str) -> Re
     let matches: Vec<String> = decode_json(context, &body)?;
     let folder = format!("{prefix}/");
     let others = matches.iter().filter(|key| **key != folder && *key != prefix);
-    let others = abbreviate_list(others.map(|key| format!("{key:?}")), LISTED_KEYS_MAX);
+    let others = list_keys(others);
     if others.is_empty() || !matches.contains(&folder) {
         return Ok(());
     }
@@ -106,5 +105,3 @@ fn require_clear_prefix(client: &AgentClient, context: &str, prefix: &str) -> Re
         ),
     ))
 }
-
-const LISTED_KEYS_MAX: usize = 5;

@@ -7,10 +7,10 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 
 use crate::api::kv::KvPair;
-use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::cluster::snapshot::read_snapshot;
 use crate::coordination::kv::export_file::ExportedEntry;
-use crate::coordination::kv::{key_url_path, parse_key_or_prefix};
+use crate::coordination::kv::{fetch_list, key_url_path, parse_key_or_prefix};
 use crate::error::CliError;
 use crate::output::Output;
 
@@ -46,10 +46,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let client = AgentClient::new(&flags.client, output)?;
     let context = "Error querying agent";
     let request = ApiRequest::get(context, key_url_path(prefix)?).with_param("recurse", None);
-    let entries: Vec<KvPair> = match client.fetch_if_exists(&request)? {
-        Some(body) => decode_json(context, &body)?,
-        None => Vec::new(),
-    };
+    let entries: Vec<KvPair> = fetch_list(&client, &request)?;
     if client.may_lack_keys() && !flags.partial {
         return Err(CliError::with_hint(
             format!("Error! The token may not read all keys with the prefix {prefix:?}"),

@@ -1,19 +1,17 @@
 //! Implements `lictor kv import`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use lictor_base::model::limits::{KV_VALUE_BYTES_MAX, TRANSACTION_OPERATIONS_MAX};
 use lictor_base::util::base64::decode_base64;
-use serde_json::{Value, json};
 
+use crate::api::kv::KvPair;
 use crate::arguments::too_many_args_error;
-use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json};
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::coordination::kv::export_file::parse_export_file;
-use crate::coordination::kv::key_url_path;
+use crate::coordination::kv::writer::{KeyWrite, KeyWriter};
+use crate::coordination::kv::{fetch_list, key_url_path};
 use crate::error::CliError;
 use crate::file;
 use crate::output::Output;
@@ -27,7 +25,7 @@ pub(crate) struct Flags {
     /// Writes only the keys that do not exist
     #[arg(long)]
     missing: bool,
-    /// Lists the keys that would be written, and writes none
+    /// Lists the keys that would change, and writes none
     #[arg(long)]
     dry_run: bool,
     /// JSON, `@file`, or `-` for stdin
@@ -56,7 +54,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             "expected the output of `lictor kv export` or `/v1/kv/?recurse`; `@file` reads a file",
         )
     })?;
-    let mut decoded = Vec::with_capacity(entries.len());
+    let mut writes = Vec::with_capacity(entries.len());
     for entry in entries {
         let key = match &flags.prefix {
             Some(folder) => join_key(folder, &entry.key),
@@ -65,33 +63,56 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
         let value = decode_base64(&entry.value).map_err(|error| {
             CliError::Message(format!("Error base 64 decoding value for key {key}: {error}"))
         })?;
-        decoded.push((key, entry.flags, value));
+        writes.push(KeyWrite {
+            needs_key_check: is_unusual(&key),
+            key: key.into_bytes(),
+            content: Some((value, entry.flags)),
+            // A key that another client has just created is not overwritten.
+            expected_index: flags.missing.then_some(0),
+        });
     }
-    if let Some((key, ..)) = decoded.iter().find(|(key, ..)| key.starts_with('/')) {
+    if let Some(key) = writes.iter().map(KeyWrite::name).find(|key| key.starts_with('/')) {
         output.print_diagnostic(&format!(
             "warning: keys such as {key:?} begin with a slash, which `kv get` and most clients drop, \
              so they will not find these keys; remove the slashes and import again"
         ));
     }
     let client = AgentClient::new(&flags.client, output)?;
-    if !flags.missing && !flags.dry_run {
-        return write_entries(&client, decoded, false, output);
+    if flags.missing || flags.dry_run {
+        let existing = find_existing_keys(&client, &writes, !flags.missing)?;
+        client.warn_if_prefix_denied(output);
+        let total = writes.len();
+        writes.retain(|it| {
+            existing.get(&*it.name()).is_none_or(|old| !flags.missing && *old != it.content)
+        });
+        if writes.len() < total {
+            let reason = if flags.missing { "exist" } else { "are unchanged" };
+            output.print_diagnostic(&format!(
+                "Skipping {} of {total} keys, which {reason}.",
+                total - writes.len()
+            ));
+        }
+        if flags.dry_run {
+            let lines = writes.iter().map(KeyWrite::name).map(|key| {
+                format!(
+                    "Would {}: {key}",
+                    if existing.contains_key(&*key) { "overwrite" } else { "create" }
+                )
+            });
+            return output.print_lines(&lines.collect::<Vec<_>>());
+        }
     }
-    let existing = find_existing_keys(&client, &decoded)?;
-    let total = decoded.len();
-    client.warn_if_prefix_denied(output);
-    decoded.retain(|(key, ..)| !(flags.missing && existing.contains(key)));
-    if decoded.len() < total {
-        let skipped = total - decoded.len();
-        output.print_diagnostic(&format!("Skipping {skipped} of {total} keys, which exist."));
+    let describe = |write: &KeyWrite| format!("Imported: {}", write.name());
+    let writer = KeyWriter { client: &client, describe, participle: "imported" };
+    for skipped in writer.write(&writes, output)? {
+        output.print_diagnostic(&format!("Skipping {:?}, which exists.", skipped.name()));
     }
-    if !flags.dry_run {
-        return write_entries(&client, decoded, true, output);
-    }
-    decoded.iter().try_for_each(|(key, ..)| {
-        let verb = if existing.contains(key) { "overwrite" } else { "create" };
-        output.print_line(&format!("Would {verb}: {key}"))
-    })
+    Ok(())
+}
+
+/// Returns whether `/v1/kv` rewrites or refuses the key.
+fn is_unusual(key: &str) -> bool {
+    key_url_path(key).ok().is_none_or(|path| path.contains("//")) || key.contains(char::is_control)
 }
 
 /// Joins a folder and a key with one slash, as Consul does.
@@ -103,111 +124,52 @@ fn join_key(folder: &str, key: &str) -> String {
     }
 }
 
-/// A key, its flags and its value.
-type DecodedEntry = (String, u64, Vec<u8>);
+/// The value and the flags of each key, if they were requested.
+type ExistingKeys = BTreeMap<String, Option<(Vec<u8>, u64)>>;
 
-/// Returns at least those keys of `entries` that exist.
+/// Returns at least those keys of `writes` that exist.
 fn find_existing_keys(
     client: &AgentClient,
-    entries: &[DecodedEntry],
-) -> Result<BTreeSet<String>, CliError> {
-    let context = "Error listing the existing keys";
-    let keys = || entries.iter().map(|it| &it.0);
-    let Some((first, last)) = keys().min().zip(keys().max()) else { return Ok(BTreeSet::new()) };
+    writes: &[KeyWrite],
+    needs_values: bool,
+) -> Result<ExistingKeys, CliError> {
+    let keys = || writes.iter().map(KeyWrite::name);
+    let Some((first, last)) = keys().min().zip(keys().max()) else {
+        return Ok(ExistingKeys::new());
+    };
     let shared = first.chars().zip(last.chars()).take_while(|(one, other)| one == other);
     let prefix: String = shared.map(|(character, _)| character).collect();
     // The prefixes `.` and `..` cannot be sent.
-    let path = key_url_path(prefix.trim_end_matches('.'))?;
-    match client.fetch_if_exists(&ApiRequest::get(context, path).with_param("keys", None)) {
-        Ok(body) => body.map_or_else(|| Ok(BTreeSet::new()), |it| decode_json(context, &it)),
+    let request = ApiRequest::get(LIST_CONTEXT, key_url_path(prefix.trim_end_matches('.'))?);
+    let listed = if needs_values {
+        fetch_contents(client, &request.with_param("recurse", None))
+    } else {
+        fetch_names(client, &request.with_param("keys", None))
+    };
+    match listed {
         // With `acl.enable_key_list_policy`, a token may write keys that it may not list.
         Err(CliError::HttpStatus { code: 403, .. }) => {
-            let mut existing = BTreeSet::new();
-            for key in keys() {
-                let found =
-                    client.fetch_if_exists(&ApiRequest::get(context, key_url_path(key)?))?;
-                existing.extend(found.map(|_| key.clone()));
+            let mut existing = ExistingKeys::new();
+            for write in writes {
+                let request = ApiRequest::get(LIST_CONTEXT, key_url_path(&write.key)?);
+                existing.extend(fetch_contents(client, &request)?);
             }
             Ok(existing)
         }
-        Err(error) => Err(error),
+        listed => listed,
     }
 }
 
-/// With `only_missing`, a key that another client has just created is not overwritten.
-fn write_entries(
+fn fetch_contents(
     client: &AgentClient,
-    entries: Vec<DecodedEntry>,
-    only_missing: bool,
-    output: &mut Output,
-) -> Result<(), CliError> {
-    if import_atomically(client, &entries, only_missing)? {
-        return entries
-            .iter()
-            .try_for_each(|(key, ..)| output.print_line(&format!("Imported: {key}")));
-    }
-    for (key, entry_flags, value) in entries {
-        let context = write_error_context(&key);
-        let mut request = ApiRequest::put(&context, key_url_path(&key)?, value);
-        if entry_flags != 0 {
-            request = request.with_param("flags", Some(entry_flags.to_string()));
-        }
-        if only_missing {
-            request = request.with_param("cas", Some("0".to_owned()));
-        }
-        match decode_json(&context, &client.fetch(&request)?)? {
-            true => output.print_line(&format!("Imported: {key}"))?,
-            false if only_missing => {
-                output.print_diagnostic(&format!("Skipping {key:?}, which exists."));
-            }
-            false => return Err(CliError::Message(format!("{context}: it was refused"))),
-        }
-    }
-    Ok(())
+    request: &ApiRequest<'_>,
+) -> Result<ExistingKeys, CliError> {
+    let pairs: Vec<KvPair> = fetch_list(client, request)?;
+    pairs.iter().map(|it| Ok((it.key.clone(), Some((it.value(LIST_CONTEXT)?, it.flags))))).collect()
 }
 
-/// Writes all entries in one transaction. Returns `false`, and writes nothing, if they do not fit
-/// or the agent accepts no transactions.
-fn import_atomically(
-    client: &AgentClient,
-    entries: &[DecodedEntry],
-    only_missing: bool,
-) -> Result<bool, CliError> {
-    // `/v1/kv` rewrites or refuses these keys, but a transaction would store them.
-    let is_unusual = |key: &str| {
-        key_url_path(key).ok().is_none_or(|path| path.contains("//"))
-            || key.contains(char::is_control)
-    };
-    let [(first, ..), _, ..] = entries else { return Ok(false) };
-    if TRANSACTION_OPERATIONS_MAX < entries.len() || entries.iter().any(|(key, ..)| is_unusual(key))
-    {
-        return Ok(false);
-    }
-    // Without an index, `cas` requires that the key does not exist.
-    let verb = if only_missing { "cas" } else { "set" };
-    let operations = entries.iter().map(|(key, flags, value)| {
-        json!({"KV": {"Verb": verb, "Key": key, "Flags": flags, "Value": STANDARD.encode(value)}})
-    });
-    let body = operations.collect::<Value>().to_string();
-    let context = write_error_context(first);
-    if KV_VALUE_BYTES_MAX < body.len() {
-        return Ok(false);
-    }
-    match client.fetch(&ApiRequest::put(&context, "/v1/txn", body.into_bytes())) {
-        Err(CliError::HttpStatus { code: 409, body, .. }) => {
-            let response: Value = decode_json(&context, body.as_bytes())?;
-            let field = |name| response.pointer("/Errors/0")?.get(name);
-            let failed =
-                field("OpIndex").and_then(|it| entries.get(usize::try_from(it.as_u64()?).ok()?));
-            let context = failed.map_or(context, |(key, ..)| write_error_context(key));
-            let reason = field("What").and_then(Value::as_str).unwrap_or(&body);
-            Err(CliError::with_hint(format!("{context}: {reason}"), "no key was imported"))
-        }
-        Err(CliError::HttpStatus { code: 400 | 403..=405 | 413, .. }) => Ok(false),
-        result => result.map(|_| true),
-    }
+fn fetch_names(client: &AgentClient, request: &ApiRequest<'_>) -> Result<ExistingKeys, CliError> {
+    Ok(fetch_list(client, request)?.into_iter().map(|key| (key, None)).collect())
 }
 
-fn write_error_context(key: &str) -> String {
-    format!("Error! Failed writing data for key {key}")
-}
+const LIST_CONTEXT: &str = "Error listing the existing keys";

@@ -9,7 +9,7 @@ use crate::help::completion::find_completion_candidates;
 #[test]
 fn completes_commands_and_subcommands() {
     check("k", &expect!["keygen keyring kv"]);
-    check("kv ", &expect!["get put delete export import"]);
+    check("kv ", &expect!["get put delete export import sync history undo"]);
     check("kv ex", &expect!["export"]);
     check("nothing ", &expect![""]);
 }

@@ -1,0 +1,132 @@
+//! Implements `lictor kv sync`, which makes the keys under a prefix match the files of a directory.
+
+use std::path::Path;
+
+use clap::Args;
+use lictor_base::model::kv::{MUTEX_FLAGS, SEMAPHORE_FLAGS};
+use lictor_base::model::name::normalize_key_path;
+
+use crate::api::kv::KvPair;
+use crate::client::{AgentClient, ApiRequest, ClientFlags};
+use crate::coordination::kv::directory::KeyDirectory;
+use crate::coordination::kv::writer::{KeyWrite, KeyWriter, warn_unless_atomic};
+use crate::coordination::kv::{fetch_list, key_url_path, list_keys};
+use crate::error::CliError;
+use crate::output::Output;
+
+/// Flags of `lictor kv sync`.
+#[derive(Args)]
+pub(crate) struct Flags {
+    /// Also deletes the keys that have no file
+    #[arg(long)]
+    delete: bool,
+    /// Lists the differences, and changes nothing
+    #[arg(long)]
+    dry_run: bool,
+    /// The directory, and the folder of the keys
+    #[arg(value_name = "DIR PREFIX")]
+    operands: Vec<String>,
+    /// Connection flags.
+    #[command(flatten)]
+    client: ClientFlags,
+}
+
+pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
+    let [path, prefix] = flags.operands.as_slice() else {
+        let count = flags.operands.len();
+        return Err(CliError::Message(format!(
+            "Error! Expected DIR and PREFIX (got {count} arguments)"
+        )));
+    };
+    let folder = format!("{}/", normalize_key_path(prefix));
+    if folder.trim() == "/" {
+        return Err(CliError::with_hint(
+            "Error! The prefix is empty. Nothing was changed.",
+            "name the folder of the keys, such as `app/`",
+        ));
+    }
+    let directory = KeyDirectory::read(Path::new(path))?;
+    for (path, reason) in &directory.skipped {
+        output.print_diagnostic(&format!("warning: skipping {path:?}, because {reason}"));
+    }
+    if directory.files.is_empty() {
+        return Err(CliError::with_hint(
+            format!("Error! The directory {path:?} has no file to sync. Nothing was changed."),
+            "check the path; to delete all keys of a folder, use `lictor kv delete -recurse`",
+        ));
+    }
+    // A stale list could hide a difference.
+    let client = AgentClient::new(&ClientFlags { stale: false, ..flags.client.clone() }, output)?;
+    let request = ApiRequest::get(CONTEXT, key_url_path(&folder)?).with_param("recurse", None);
+    let existing = fetch_list(&client, &request)?;
+    client.warn_if_prefix_denied(output);
+    let Differences { mut writes, deletions, locked } = compare(directory, &folder, existing)?;
+    if flags.delete {
+        writes.extend(deletions);
+        if !locked.is_empty() {
+            let keys = list_keys(locked);
+            output.print_diagnostic(&format!(
+                "note: keys that are used for locking are not deleted: {keys}"
+            ));
+        }
+    }
+    if writes.is_empty() {
+        output.print_diagnostic("No key needs to change.");
+    }
+    warn_unless_atomic(&writes, output);
+    if flags.dry_run {
+        return output
+            .print_lines(&writes.iter().map(KeyWrite::describe_difference).collect::<Vec<_>>());
+    }
+    let writer = KeyWriter {
+        client: &client,
+        describe: KeyWrite::describe_difference,
+        participle: "changed",
+    };
+    writer.write_all(&writes, output)
+}
+
+#[derive(Default)]
+struct Differences {
+    writes: Vec<KeyWrite>,
+    deletions: Vec<KeyWrite>,
+    /// The keys without a file that are used for locking.
+    locked: Vec<String>,
+}
+
+fn compare(
+    mut directory: KeyDirectory,
+    folder: &str,
+    existing: Vec<KvPair>,
+) -> Result<Differences, CliError> {
+    let write = |key: String, content, index| KeyWrite {
+        key: key.into_bytes(),
+        content,
+        expected_index: Some(index),
+        needs_key_check: false,
+    };
+    let mut found = Differences::default();
+    for pair in existing {
+        let path = pair.key.strip_prefix(folder).unwrap_or_default();
+        match directory.files.remove(path) {
+            Some(value) if value == pair.value(CONTEXT)? => {}
+            Some(value) => {
+                found.writes.push(write(pair.key, Some((value, pair.flags)), pair.modify_index));
+            }
+            None if pair.key.ends_with('/') || directory.would_skip(path) => {}
+            None if pair.lock_index > 0 || [MUTEX_FLAGS, SEMAPHORE_FLAGS].contains(&pair.flags) => {
+                found.locked.push(pair.key);
+            }
+            None => found.deletions.push(write(pair.key, None, pair.modify_index)),
+        }
+    }
+    let new = directory.files.into_iter();
+    found
+        .writes
+        .extend(new.map(|(path, value)| write(format!("{folder}{path}"), Some((value, 0)), 0)));
+    // If a value exceeds the servers' limit, the sync then fails before it changes the small ones.
+    found.writes.sort_by_cached_key(|it| (it.fits_transaction(), it.key.clone()));
+    Ok(found)
+}
+
+const CONTEXT: &str = "Error listing the existing keys";
