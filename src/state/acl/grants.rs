@@ -96,6 +96,28 @@ impl TokenGrants {
         matching.max_by_key(|(rank, _)| *rank).map(|(_, deciding)| deciding)
     }
 
+    /// Returns a rule that withholds `required` for some of the keys with `prefix`.
+    #[must_use]
+    pub fn find_restriction_under_prefix(
+        &self,
+        datacenter: &Datacenter,
+        prefix: &str,
+        required: AccessLevel,
+    ) -> Option<(&AclRule, Option<&AclPolicy>)> {
+        let is_inside = |subject: &RuleSubject| match subject {
+            RuleSubject::Exact(kind, name) | RuleSubject::Prefix(kind, name) => {
+                *kind == NamedResource::Key && name.starts_with(prefix)
+            }
+            RuleSubject::ClusterWide(_) => false,
+        };
+        let rules = self.applicable_rules(datacenter).into_iter().map(|(rule, _)| rule);
+        // Another policy may grant more for the same subject.
+        rules
+            .filter(|rule| rule.access < required && is_inside(&rule.subject))
+            .filter_map(|rule| self.find_deciding_rule(datacenter, &rule.subject))
+            .find(|(rule, _)| rule.access < required)
+    }
+
     fn build_rule_set(&self, settings: &RuleSettings) -> RuleSet {
         let rules = self.applicable_rules(&settings.datacenter).into_iter().map(|(rule, _)| rule);
         let rules = rules.fold(settings.empty_rule_set(), RuleSet::with_rule);

@@ -53,7 +53,7 @@ class Permissions(PageTest):
             self.browser.click(answer)
             self.browser.sees(f"Your token lacks {permission}: ", "of policy limited")
 
-    def test_refused_deletion_of_a_folder_cites_no_granting_rule(self):
+    def test_refused_deletion_of_a_folder_cites_the_denying_rule(self):
         agent = self.start("""key_prefix "" { policy = "write" }
             key "a/b" { policy = "read" } key_prefix "c/secret/" { policy = "deny" }""")
         for key in "c/open", "c/secret/d":
@@ -62,9 +62,9 @@ class Permissions(PageTest):
         self.browser.click("Delete folder")
         self.browser.sees("Delete a/ and its 2 keys?")
         self.browser.click("Yes, delete")
-        self.browser.sees("Your token lacks key:write on the prefix a/: ")
+        self.browser.sees("Your token lacks key:write on the prefix a/: ", 'key "a/b"')
         self.assertNotIn('"write"', self.browser.text())
         self.open("dc1/kv/c/", "Delete folder")
         self.browser.click("Delete folder")
-        self.browser.sees("You cannot delete c/", "Your token lacks key:write on the prefix c/: ")
+        self.browser.sees("You cannot delete c/", "Your token lacks key:write on the prefix c/: ", 'key_prefix "c/secret/"')
         self.assertNotRegex(self.browser.text(), '"write"|Yes, delete')

@@ -33,7 +33,7 @@ use axum::response::Response;
 use lictor_base::model::report::audit::AuditKind;
 use lictor_config::translate_acl_rules;
 use lictor_state::acl::stored::SecretHash;
-use lictor_state::acl::{Authorizer, ClusterResource, NamedResource, RuleSubject};
+use lictor_state::acl::{AccessLevel, Authorizer, ClusterResource, NamedResource, RuleSubject};
 use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use serde::Serialize;
@@ -268,17 +268,32 @@ async fn explain_acl_decision(api: Api, call: ApiCall) -> Result<Response, ApiEr
     let param = |name: &str| call.params.non_empty_value(name).unwrap_or_default();
     let resource = param("resource");
     let segment = param("segment");
-    let allow = is_resource_access_allowed(&call.acl, resource, segment, param("access"))?;
+    let is_tree = call.params.is_enabled("recurse");
+    let allow = match (is_tree, resource, param("access")) {
+        (false, _, access) => is_resource_access_allowed(&call.acl, resource, segment, access)?,
+        (true, "key", "write") => call.acl.can_write_key_prefix(segment),
+        (true, ..) => {
+            return Err(ApiError::invalid("The parameter recurse applies only to key:write"));
+        }
+    };
     let secret = api.services.tokens.token_secret_for_principal(&call.principal);
     let view = api.services.reader.load();
     let grants =
         secret.and_then(|secret| view.grants_for_secret(SecretHash::from_secret(secret.as_str())));
     let deciding_rule = grants.as_ref().and_then(|grants| {
+        let datacenter = &api.options.datacenter;
+        if is_tree
+            && let Some(rule) =
+                grants.find_restriction_under_prefix(datacenter, segment, AccessLevel::Write)
+        {
+            return Some(rule);
+        }
         let subject = match resource.parse::<NamedResource>() {
+            Ok(kind) if is_tree => RuleSubject::Prefix(kind, segment.to_owned()),
             Ok(kind) => RuleSubject::Exact(kind, segment.to_owned()),
             Err(()) => RuleSubject::ClusterWide(resource.parse().ok()?),
         };
-        grants.find_deciding_rule(&api.options.datacenter, &subject)
+        grants.find_deciding_rule(datacenter, &subject)
     });
     let reason = match deciding_rule {
         Some((rule, Some(policy))) if policy.is_generated_from_identity() => {

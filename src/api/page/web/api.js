@@ -175,8 +175,7 @@ export async function describeError(error, needed) {
 export async function describeLack({ resource, access, segment, isPrefix }) {
   const params = { resource, access, segment, ...(isPrefix && { recurse: '' }) };
   const rule = await fetchJson('acl/explain', params).catch(() => null);
-  // A server that ignores `recurse` returns the rule for the prefix itself, which may well grant the permission.
-  const reason = rule?.Allow ? isPrefix && 'a more specific rule denies it for some of its keys' : rule?.Reason;
+  const reason = !rule?.Allow && rule?.Reason;
   return [
     token() ? 'Your token lacks ' : 'Without a token, you lack ',
     h('code', {}, `${resource}:${access}`),
