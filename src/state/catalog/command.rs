@@ -33,6 +33,7 @@ pub use crate::catalog::apply::Command;
 use crate::catalog::operation::TxnOperation;
 
 impl Command {
+    /// Returns whether the history of services needs the command's source.
     #[must_use]
     pub fn can_change_services(&self) -> bool {
         matches!(
@@ -49,14 +50,13 @@ impl Command {
         )
     }
 
-    /// Returns whether the history of services or that of keys shows the command's author.
+    /// Returns whether the history of keys shows the command's token.
     #[must_use]
-    pub fn needs_author(&self) -> bool {
-        self.can_change_services()
-            || matches!(
-                self,
-                Self::KvSet(_) | Self::KvDelete(_) | Self::KvDeleteTree(_) | Self::KvForget(_)
-            )
+    pub fn is_key_change(&self) -> bool {
+        matches!(
+            self,
+            Self::KvSet(_) | Self::KvDelete(_) | Self::KvDeleteTree(_) | Self::KvForget(_)
+        )
     }
 
     /// Makes the command record whether its critical checks have passed before. A server calls this

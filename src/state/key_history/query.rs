@@ -10,7 +10,7 @@ use lictor_base::model::report::key_history::{
     DeletedKey, DeletedKeysPage, KeyAction, KeyGapCause, KeyHistoryGap, KeyHistoryQuery,
     KeyHistoryReport, KeyScope, KeyUndo, KeyVersion, KeyVersions, UndoPage, UndoStep,
 };
-use lictor_base::model::report::recent_changes::Attribution;
+use lictor_base::model::report::recent_changes::{Attribution, ChangeSource};
 use lictor_base::model::time::{Now, Rfc3339Time};
 
 use crate::acl::Authorizer;
@@ -203,18 +203,21 @@ impl HistoryReader<'_> {
     fn describe_change(&self, change: &KeyChange) -> KeyVersion {
         KeyVersion {
             time: Some(Rfc3339Time(change.time)),
-            by: self.describe_author(change),
+            by: Some(self.describe_author(change)),
             action: change.action,
             ..describe_unrecorded(change.revision, change.size)
         }
     }
 
-    /// A token's description needs `acl:read`.
-    fn describe_author(&self, change: &KeyChange) -> Option<String> {
-        let by = change.by.as_deref()?;
-        let description =
-            if self.acl.can_read_acl() { by.description.clone() } else { String::new() };
-        Some(Attribution { description, ..by.clone() }.to_string())
+    /// A token's description needs `acl:read`. The log has no author if ACLs are off, or if a server of
+    /// the previous release has received the write.
+    fn describe_author(&self, change: &KeyChange) -> String {
+        let unknown = || Attribution { source: ChangeSource::Api, ..Attribution::default() };
+        let mut by = change.by.as_deref().map_or_else(unknown, Attribution::clone);
+        if !self.acl.can_read_acl() {
+            by.description.clear();
+        }
+        by.to_string()
     }
 }
 

@@ -142,7 +142,7 @@ pub struct DeletedKeysPage {
 pub struct DeletedKey {
     pub key: KvKey,
     pub time: Rfc3339Time,
-    pub by: Option<String>,
+    pub by: String,
 }
 
 /// A period for which the history lacks changes. Every gap begins in the distant past.

@@ -217,7 +217,7 @@ pub(in crate::raft) fn remove_key_history(data_dir: &Path) -> io::Result<()> {
 
 const DIR_NAME: &str = "key-history";
 
-const MEMORY_BYTES_MAX: u64 = 24 << 20;
+const MEMORY_BYTES_MAX: u64 = 64 << 20;
 
 const MIRROR_DELAY_MAX: Duration = Duration::from_secs(2);
 

@@ -1,8 +1,8 @@
 //! Saves the queued changes, and keeps the history within its limits.
 //!
 //! Rows are only ever inserted, which needs no lookup. A compaction copies the retained ones to a new
-//! database, so it also erases the others' bytes. It starts at two thirds of the configured size and
-//! retains one third, so both databases fit together.
+//! database, so it also erases the others' bytes. It starts at half of the configured size, and
+//! retains a quarter. The rest is room for fjall's own compactions.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -104,7 +104,7 @@ impl HistoryStore {
                 rows = self.append(rows, batch, retention, compaction)?;
             }
             if compaction == Compaction::Allowed && self.is_compaction_due(retention) {
-                rows = self.compact(rows, retention, retention.settings.bytes_max / 3)?;
+                rows = self.compact(rows, retention, retention.settings.bytes_max / 4)?;
             }
             Ok(rows)
         })?);
@@ -221,10 +221,10 @@ impl HistoryStore {
         retention: &Retention<'_>,
         compaction: Compaction,
     ) -> io::Result<Rows> {
-        let third = retention.settings.bytes_max / 3;
+        let half = retention.settings.bytes_max / 2;
         let needed = Rows::estimate_growth(batch.bytes());
-        if compaction == Compaction::Allowed && rows.measure_bytes()? + needed > 2 * third {
-            rows = self.compact(rows, retention, third.min((2 * third).saturating_sub(needed)))?;
+        if compaction == Compaction::Allowed && rows.measure_bytes()? + needed > half {
+            rows = self.compact(rows, retention, half.saturating_sub(needed).min(half / 2))?;
         }
         self.ensure_free_space(needed)?;
         if let Some(location) = &self.location {

@@ -58,7 +58,7 @@ fn oversized_deletion_retains_the_small_values() {
         TestServer::start(KeyHistorySettings { bytes_max: 16 << 20, ..Default::default() });
     server.set("small", "1");
     for number in 0..3 {
-        server.set(&format!("large{number}"), vec![0; (3 << 20) + number]);
+        server.set(&format!("large{number}"), vec![0; (5 << 19) + number]);
     }
     let since = now();
     server.apply(&Command::KvDeleteTree(KvDeleteTree { prefix: KvPrefix::new("") }));

@@ -137,7 +137,9 @@ impl RaftNode {
         self.inner.health.ensure_writable()?;
         command.track_check_history();
         self.fetch_primary_token(principal).await;
-        let by = command.needs_author().then(|| Attribution {
+        let needs_author = command.can_change_services()
+            || (command.is_key_change() && self.inner.tokens.is_acl_enabled());
+        let by = needs_author.then(|| Attribution {
             source: author.source,
             accessor: author.caller.and_then(|it| self.inner.tokens.token_accessor(&(&it).into())),
             description: String::new(),
