@@ -230,6 +230,35 @@ class Production(ClusterTest):
         self.servers[2].kill()
         until(lambda: "one more server failure" in client.run("cat problems").stdout, "the second notification")
 
+    def test_team_undoes_its_mistake_and_a_secret_is_forgotten(self):
+        self.follow_page()
+        client = self.clients[0]
+        writer, reader = self.create_tokens("app-write", "kv")
+        for value in "old-secret", "45", "0":
+            client.output(f"lictor kv put app/timeout {value}", writer)
+        self.assertNotIn("old-secret", client.output("lictor kv history app/timeout", reader))
+        self.first.kill()
+        until(lambda: "old-secret" in client.run("lictor kv history app/timeout", writer).stdout, "another leader")
+        client.output("lictor kv undo app/timeout", writer)
+        self.assertEqual(client.output("lictor kv get app/timeout", reader).strip(), "45")
+
+        def find_holders():
+            files = [(host, path) for host in self.servers for path in host.data.glob("key-history*/**/*")]
+            return {host.name for host, path in files if b"old-secret" in read_start(path)}
+
+        def read_start(path):
+            try:
+                with path.open("rb") as file:
+                    return file.read(1 << 20)
+            except (FileNotFoundError, IsADirectoryError):
+                return b""
+
+        self.first.start()
+        until(lambda: len(find_holders()) == 3, "the value in each server's history")
+        self.assertNotEqual(client.run("lictor kv history -forget app/timeout", writer).returncode, 0)
+        client.output("lictor kv history -forget app/timeout", self.token)
+        until(lambda: not find_holders(), "the removal from each server's history")
+
     def test_stranger_cannot_join_read_write_or_see_traffic(self):
         self.follow_page()
         stranger, client = self.stranger, self.clients[0]

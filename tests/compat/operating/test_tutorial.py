@@ -45,10 +45,7 @@ class Pages(unittest.TestCase):
         self.check(f"export CONSUL_HTTP_TOKEN={MASTER}; lictor agent -dev -node n1 -hcl '{acl}' >agent.log 2>&1 &")
         self.wait_for_agent()
         create_token = "lictor acl token create -policy-name app-write -format json | jq -r .SecretID"
-        self.run_page("kv", {
-            "Keys": lambda: self.check(f"CONSUL_HTTP_TOKEN=$({create_token})"),
-            "Undo a mistake": lambda: self.check(f"lictor snapshot save -token {MASTER} backup.snap"),
-        })
+        self.run_page("kv", {"Keys": lambda: self.check(f"CONSUL_HTTP_TOKEN=$({create_token})")})
         self.check("cat color.conf", "blue\n")
 
     def test_locks(self):
