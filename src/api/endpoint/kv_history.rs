@@ -8,6 +8,8 @@ use lictor_base::model::name::{KvKey, KvPrefix};
 use lictor_base::model::number::Revision;
 use lictor_base::model::report::audit::AuditKind;
 use lictor_base::model::report::key_history::{KeyHistoryQuery, KeyHistoryReport, KeyScope};
+use lictor_state::acl::NamedResource;
+use lictor_state::acl::stored::ANONYMOUS_SECRET;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::KvForget;
 
@@ -31,13 +33,21 @@ pub(crate) fn routes() -> Routes {
 async fn get_history(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     call.require_local_datacenter(&api.options)?;
     let query = parse_query(&api, &call)?;
-    match query.scope() {
-        KeyScope::Key(key) => call.acl.can_read_key(&key).or_deny("key:read", &key)?,
-        KeyScope::Prefix(prefix) => call.acl.can_list_keys(&prefix).or_deny("key:list", &prefix)?,
+    let scope = query.scope();
+    match &scope {
+        KeyScope::Key(key) => call.acl.can_read_key(key).or_deny("key:read", key)?,
+        KeyScope::Prefix(prefix) => call.acl.can_list_keys(prefix).or_deny("key:list", prefix)?,
     }
     // Admit the request before it causes work on every server.
     api.read_pool.run_alone(call.read_caller(), || ()).await?;
-    let report = api.services.backend.query_key_history(query, &call.principal).await?;
+    let mut report = api.services.backend.query_key_history(query, &call.principal).await?;
+    // An anonymous caller must not learn that hidden keys exist, so it learns only that they could.
+    if let (KeyHistoryReport::Undo(page), KeyScope::Prefix(prefix)) = (&mut report, &scope)
+        && call.token_sent_by_client().is_none_or(|secret| secret == ANONYMOUS_SECRET)
+    {
+        page.has_hidden_keys =
+            !call.acl.can_read_all_with_prefix(NamedResource::Key, prefix.as_bytes());
+    }
     let respond = || match &report {
         KeyHistoryReport::Versions(versions) => json_response_without_index(&call, versions),
         KeyHistoryReport::Undo(page) => json_response_without_index(&call, page),

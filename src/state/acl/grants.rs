@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::acl::stored::AclPolicy;
 use crate::acl::{
-    AccessLevel, AclRule, Authorizer, ClusterResource, DefaultPolicy, MissingRules, RuleSet,
-    RuleSubject,
+    AccessLevel, AclRule, Authorizer, ClusterResource, DefaultPolicy, MissingRules, NamedResource,
+    RuleSet, RuleSubject,
 };
 
 /// A token's permissions, with its policies, roles and identities resolved.

@@ -1,13 +1,17 @@
 //! Implements `lictor kv history`, which lists the versions of a key, or forgets its old values.
 
 use clap::Args;
-use lictor_base::model::report::key_history::{KeyAction, KeyVersion, KeyVersions};
+use lictor_base::model::report::key_history::{
+    DeletedKeysPage, KeyAction, KeyVersion, KeyVersions,
+};
 use lictor_base::util::base64::decode_base64;
 use lictor_base::util::terminal::{escape_for_terminal, quote_for_shell};
 use serde::de::DeserializeOwned;
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
-use crate::coordination::kv::{encode_key_for_path, missing_key_error, parse_key_or_prefix};
+use crate::coordination::kv::{
+    encode_key_for_path, fetch_list, key_url_path, missing_key_error, parse_key_or_prefix,
+};
 use crate::error::CliError;
 use crate::output::Output;
 use crate::output::table::{OutputFormat, render_rows};
@@ -119,28 +123,56 @@ fn forget(
     is_recursive: bool,
     output: &mut Output,
 ) -> Result<(), CliError> {
-    // The token need not be able to read the key.
-    let history = fetch_versions(client, key, None).ok().filter(|_| !is_recursive);
+    // The token need not be able to read the keys.
+    let is_unknown = has_any_key(client, key, is_recursive).is_ok_and(|is_found| !is_found);
     let mut request =
         ApiRequest::delete("Error! Did not forget the old values", history_url_path(key)?);
     if is_recursive {
         request = request.with_param("recurse", None);
     }
+    // A server that is down now may still have values.
     send_history_request::<bool>(client, &request)?;
-    if history.as_ref().is_some_and(|it| it.versions.is_empty() && !it.is_locked) {
-        return Err(CliError::with_hint(
-            format!("Error! The history has no values of {key}"),
-            "check the key's name; a prefix needs `-recurse`",
-        ));
+    if is_unknown {
+        return Err(no_match_error(key, is_recursive));
     }
     let subject = if is_recursive { "the keys with prefix" } else { "key" };
     output.print_line(&format!("Success! Forgot the old values of {subject}: {key}"))?;
-    if history.is_none_or(|it| it.modify_index.0 > 0) {
-        output.print_diagnostic(
-            "note: a current value stays, and enters the history when it is replaced",
-        );
-    }
+    output.print_diagnostic(
+        "note: a current value stays, and enters the history when it is replaced",
+    );
     Ok(())
+}
+
+/// Returns whether a matching key exists, has been deleted, or may be hidden from the token.
+pub(super) fn has_any_key(
+    client: &AgentClient,
+    key: &str,
+    is_recursive: bool,
+) -> Result<bool, CliError> {
+    if !is_recursive {
+        return fetch_versions(client, key, None).map(|it| it.is_locked || !it.versions.is_empty());
+    }
+    let request = ApiRequest::get(READ_CONTEXT, key_url_path(key)?)
+        .with_param("keys", None)
+        .with_param("separator", Some("/".to_owned()));
+    if !fetch_list::<String>(client, &request)?.is_empty() || client.may_lack_keys() {
+        return Ok(true);
+    }
+    let request = ApiRequest::get(READ_CONTEXT, history_url_path(key)?).with_param("deleted", None);
+    let deleted: DeletedKeysPage = send_history_request(client, &request)?;
+    Ok(!deleted.keys.is_empty() || deleted.next.is_some())
+}
+
+pub(super) fn no_match_error(key: &str, is_recursive: bool) -> CliError {
+    let hint = if is_recursive {
+        "check the prefix"
+    } else {
+        "check the key's name; a prefix needs `-recurse`"
+    };
+    CliError::with_hint(
+        format!("Error! Neither the store nor its history has a key that matches {key:?}"),
+        hint,
+    )
 }
 
 /// With `index`, the result has only that version.

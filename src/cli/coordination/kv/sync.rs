@@ -4,7 +4,6 @@ use std::path::Path;
 
 use clap::Args;
 use lictor_base::model::kv::{MUTEX_FLAGS, SEMAPHORE_FLAGS};
-use lictor_base::model::name::normalize_key_path;
 
 use crate::api::kv::KvPair;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
@@ -38,13 +37,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
             "Error! Expected DIR and PREFIX (got {count} arguments)"
         )));
     };
-    let folder = format!("{}/", normalize_key_path(prefix));
-    if folder.trim() == "/" {
-        return Err(CliError::with_hint(
-            "Error! The prefix is empty. Nothing was changed.",
-            "name the folder of the keys, such as `app/`",
-        ));
-    }
+    let folder = parse_folder(prefix)?;
     let directory = KeyDirectory::read(Path::new(path))?;
     for (path, reason) in &directory.skipped {
         output.print_diagnostic(&format!("warning: skipping {path:?}, because {reason}"));
@@ -60,14 +53,17 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     let request = ApiRequest::get(CONTEXT, key_url_path(&folder)?).with_param("recurse", None);
     let existing = fetch_list(&client, &request)?;
     client.warn_if_prefix_denied(output);
-    let Differences { mut writes, deletions, locked } = compare(directory, &folder, existing)?;
+    let Differences { mut writes, deletions, locked, unnamed } =
+        compare(directory, &folder, existing)?;
     if flags.delete {
         writes.extend(deletions);
-        if !locked.is_empty() {
-            let keys = list_keys(locked);
-            output.print_diagnostic(&format!(
-                "note: keys that are used for locking are not deleted: {keys}"
-            ));
+        for (keys, reason) in [(locked, "are used for locking"), (unnamed, "are not valid UTF-8")] {
+            if !keys.is_empty() {
+                output.print_diagnostic(&format!(
+                    "note: keys that {reason} are not deleted: {}",
+                    list_keys(keys)
+                ));
+            }
         }
     }
     if writes.is_empty() {
@@ -86,12 +82,29 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     writer.write_all(&writes, output)
 }
 
+/// An unset variable leaves an empty segment, whose removal would select the parent folder.
+fn parse_folder(prefix: &str) -> Result<String, CliError> {
+    let path = prefix.strip_prefix('/').unwrap_or(prefix);
+    let path = path.strip_suffix('/').unwrap_or(path);
+    if path.split('/').any(|segment| matches!(segment.trim(), "" | "." | "..")) {
+        return Err(CliError::with_hint(
+            format!(
+                "Error! The prefix {prefix:?} has an empty or relative part. Nothing was changed."
+            ),
+            "name the folder of the keys, such as `app/`",
+        ));
+    }
+    Ok(format!("{path}/"))
+}
+
 #[derive(Default)]
 struct Differences {
     writes: Vec<KeyWrite>,
     deletions: Vec<KeyWrite>,
     /// The keys without a file that are used for locking.
     locked: Vec<String>,
+    /// Those whose name the API cannot return.
+    unnamed: Vec<String>,
 }
 
 fn compare(
@@ -110,6 +123,13 @@ fn compare(
         let path = pair.key.strip_prefix(folder).unwrap_or_default();
         match directory.files.remove(path) {
             Some(value) if value == pair.value(CONTEXT)? => {}
+            Some(_) if pair.session.is_some() => {
+                let key = pair.key;
+                return Err(CliError::with_hint(
+                    format!("Error! A session holds the lock of {key:?}. Nothing was changed."),
+                    "remove that key's file, or wait until the lock is released",
+                ));
+            }
             Some(value) => {
                 found.writes.push(write(pair.key, Some((value, pair.flags)), pair.modify_index));
             }
@@ -117,6 +137,8 @@ fn compare(
             None if pair.lock_index > 0 || [MUTEX_FLAGS, SEMAPHORE_FLAGS].contains(&pair.flags) => {
                 found.locked.push(pair.key);
             }
+            // The API replaces the bytes that are not UTF-8, so this is not the key's name.
+            None if pair.key.contains(char::REPLACEMENT_CHARACTER) => found.unnamed.push(pair.key),
             None => found.deletions.push(write(pair.key, None, pair.modify_index)),
         }
     }

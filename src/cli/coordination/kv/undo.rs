@@ -11,8 +11,8 @@ use lictor_base::util::terminal::quote_for_shell;
 
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::coordination::kv::history::{
-    READ_CONTEXT, add_gap_hint, decode_value, fetch_versions, history_url_path, read_content,
-    require_versions, require_write_access, send_history_request,
+    READ_CONTEXT, add_gap_hint, decode_value, fetch_versions, has_any_key, history_url_path,
+    no_match_error, read_content, require_versions, require_write_access, send_history_request,
 };
 use crate::coordination::kv::writer::{KeyWrite, KeyWriter, warn_unless_atomic};
 use crate::coordination::kv::{
@@ -178,6 +178,9 @@ fn plan_return_to_time(
         ));
     }
     if writes.is_empty() {
+        if !has_any_key(client, key, flags.recurse)? {
+            return Err(no_match_error(key, flags.recurse));
+        }
         return Ok((
             writes,
             format!("the history has no difference from the state of {timestamp}"),
@@ -185,14 +188,27 @@ fn plan_return_to_time(
     }
     if is_relative && flags.dry_run {
         output.print_diagnostic(&format!("note: this is the same as `-since {timestamp}`"));
-    } else if is_relative
-        && !output.prompt_for_confirmation(&format!(
-            "Return {count} to the state of {timestamp}? [y/N]"
-        ))?
-    {
-        return Err(CliError::message("Nothing was changed."));
+    } else if is_relative {
+        confirm(&writes, &timestamp, output)?;
     }
     Ok((writes, format!("Undid the changes of {count} since {timestamp}")))
+}
+
+fn confirm(writes: &[KeyWrite], timestamp: &str, output: &mut Output) -> Result<(), CliError> {
+    for (sign, verb) in [('+', "restores"), ('~', "changes"), ('-', "deletes")] {
+        let keys: Vec<_> =
+            writes.iter().filter(|it| it.sign() == sign).map(KeyWrite::name).collect();
+        if !keys.is_empty() {
+            output.print_line(&format!(
+                "This {verb} {}: {}",
+                format_key_count(keys.len()),
+                list_keys(&keys)
+            ))?;
+        }
+    }
+    let is_confirmed =
+        output.prompt_for_confirmation(&format!("Return to the state of {timestamp}? [y/N]"))?;
+    if is_confirmed { Ok(()) } else { Err(CliError::message("Nothing was changed.")) }
 }
 
 #[derive(Default)]
@@ -267,7 +283,10 @@ impl UndoPlan {
             ));
         }
         if has_hidden_keys {
-            plan.obstacles.push("keys have changed that the token may not read".to_owned());
+            plan.obstacles.push(
+                "the token may not read all keys with this prefix, and others may have changed"
+                    .to_owned(),
+            );
         }
         Ok(plan)
     }

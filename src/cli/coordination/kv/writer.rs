@@ -215,14 +215,17 @@ impl KeyWrite {
         String::from_utf8_lossy(&self.key)
     }
 
-    /// Formats the key after `+` if it is created, `~` if it is changed, or `-` if it is deleted.
-    pub(super) fn describe_difference(&self) -> String {
-        let sign = match (&self.content, self.expected_index) {
+    /// Returns `+` if the key is created, `~` if it is changed, and `-` if it is deleted.
+    pub(super) fn sign(&self) -> char {
+        match (&self.content, self.expected_index) {
             (None, _) => '-',
             (Some(_), Some(0)) => '+',
             (Some(_), _) => '~',
-        };
-        format!("{sign} {}", self.name())
+        }
+    }
+
+    pub(super) fn describe_difference(&self) -> String {
+        format!("{} {}", self.sign(), self.name())
     }
 
     pub(super) fn fits_transaction(&self) -> bool {
