@@ -67,6 +67,8 @@ mod connections;
 mod raft_threads;
 
 mod moving;
+mod old_values;
+
 mod open_files;
 
 mod sessions;

@@ -93,7 +93,10 @@ fn is_sufficient(gaps: &[KeyHistoryGap], query: &KeyHistoryQuery) -> bool {
     gaps.iter().filter(|gap| gap.until.is_some()).all(|gap| match query {
         KeyHistoryQuery::Undo { since, .. } => !gap.reaches(*since),
         KeyHistoryQuery::Versions { .. } | KeyHistoryQuery::Deleted { .. } => {
-            matches!(gap.cause, KeyGapCause::Expired | KeyGapCause::Restored)
+            matches!(
+                gap.cause,
+                KeyGapCause::Expired | KeyGapCause::Restored | KeyGapCause::Recovered
+            )
         }
     })
 }

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::OptionFuture;
+use lictor_base::model::principal::Principal;
 use lictor_cluster::leader::{self, StagedRestoreReaper, TombstoneReaper};
 use lictor_cluster::raft::{RECOVERY_MARKER_FILE, RaftNode};
-use lictor_state::catalog::command::FailoverAction;
-use lictor_state::cluster::{Proposer as _, ReadConsistency};
+use lictor_state::catalog::Command;
+use lictor_state::catalog::command::{FailoverAction, KvLossRecord};
+use lictor_state::cluster::{ProposeError, Proposer as _, ReadConsistency};
 use lictor_state::publish::{TopicWaiter, ViewReader};
 use tokio::time::sleep;
 
@@ -39,12 +41,15 @@ impl ServerDuties {
         );
     }
 
-    /// Marks the failover records as unconfirmed, because the lost servers may have had newer ones.
+    /// Restarts the history of keys and marks the failover records as unconfirmed, because the lost
+    /// servers may have had newer ones.
     async fn report_recovery(&self) {
         let marker = self.data_dir.as_ref().map(|dir| dir.join(RECOVERY_MARKER_FILE));
         let Some(marker) = marker.filter(|marker| marker.exists()) else { return };
         loop {
-            if self.raft.read_barrier(ReadConsistency::Lease).await.is_ok() {
+            if self.raft.read_barrier(ReadConsistency::Lease).await.is_ok()
+                && self.restart_key_history().await
+            {
                 let is_needed = !self.reader.load().failover_records().is_empty();
                 if !is_needed
                     || propose_or_warn(&self.raft, FailoverAction::MarkUnconfirmed.into()).await
@@ -57,6 +62,15 @@ impl ServerDuties {
         if let Err(error) = fs_err::remove_file(marker) {
             tracing::warn!(%error, "the next start will report the recovery again");
         }
+    }
+
+    /// Returns whether it is done. A server of the previous release prevents the command.
+    async fn restart_key_history(&self) -> bool {
+        let command = Command::KvLossRecord(KvLossRecord {});
+        matches!(
+            self.raft.propose(&Principal::Agent, command).await,
+            Ok(_) | Err(ProposeError::Peers(_))
+        )
     }
 
     /// Removes old tombstones and unfinished snapshot uploads. Followers measure their age too, so

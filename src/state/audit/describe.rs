@@ -102,6 +102,7 @@ pub(super) fn describe_command(catalog: &Catalog, command: &Command) -> Vec<Desc
         Command::SessionCreate(_)
         | Command::SessionDestroy(_)
         | Command::UpdateCoordinate(_)
+        | Command::KvLossRecord(_)
         | Command::ReapTombstones(_)
         | Command::AclRevocationsRecord(_)
         | Command::StagePart(_)

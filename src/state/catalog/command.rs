@@ -294,6 +294,9 @@ pub struct KvForget {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct KvLossRecord {}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SessionDestroy {
     pub id: SessionId,
     /// `true` if the session's TTL expired, `false` if a client destroyed it.

@@ -27,7 +27,7 @@ impl CommandLevel {
     /// Creates a failover record with the first registration that has `failback = false`, and lets a
     /// standby that serves keep serving while a failed primary gets time to return.
     pub const FAILOVER_RECORDS: Self = Self(14);
-    /// Adds the removal of old values from the history of keys.
+    /// Adds the commands for the history of keys.
     pub const KEY_HISTORY: Self = Self(15);
     /// The highest level that this build supports.
     pub const CURRENT: Self = Self::KEY_HISTORY;
@@ -38,7 +38,7 @@ impl Command {
     #[must_use]
     pub fn required_level(&self) -> CommandLevel {
         match self {
-            Self::KvForget(_) => CommandLevel::KEY_HISTORY,
+            Self::KvForget(_) | Self::KvLossRecord(_) => CommandLevel::KEY_HISTORY,
             Self::AclRevocationsRecord(_) => CommandLevel::REVOCATIONS,
             Self::MaintenanceEnd(end) if end.kind.is_some() => CommandLevel::SAFEGUARDS,
             Self::Restore(restore) if restore.source.is_some() => CommandLevel::SAFEGUARDS,

@@ -3,6 +3,7 @@
 //! Queries and compactions apply the same rules, so a limit takes effect before the rows are deleted.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
@@ -88,13 +89,15 @@ impl SizeCutoff {
         }
     }
 
-    /// Returns the revision and the time of the last change to drop, so that the rest fits.
+    /// Returns the revision and the time of the last change to drop, so that the rest has the start of
+    /// `size`. A large deletion is one revision, so it stays whole if it fits into the end of `size`.
     #[must_use]
-    pub fn find(&self, bytes_max: u64) -> Option<(Revision, Now)> {
+    pub fn find(&self, size: &RangeInclusive<u64>) -> Option<(Revision, Now)> {
         let mut bytes = 0;
         let mut excess = self.buckets.values().rev().skip_while(|bucket| {
+            let has_room = bytes < *size.start();
             bytes += bucket.bytes;
-            bytes <= bytes_max
+            has_room && bytes <= *size.end()
         });
         let last = excess.next()?;
         Some((last.revision, excess.map(|it| it.time).fold(last.time, Now::max)))

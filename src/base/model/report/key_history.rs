@@ -95,7 +95,7 @@ pub struct UndoPage {
     pub keys: Vec<KeyUndo>,
     /// The gaps that may hide changes of any key in the scope.
     pub gaps: Vec<KeyHistoryGap>,
-    /// Whether keys have changed that the token may not read.
+    /// Whether keys may have changed that the token may not read.
     pub has_hidden_keys: bool,
     /// The value of `?after` for the next page.
     pub next: Option<String>,
@@ -161,6 +161,7 @@ pub enum KeyGapCause {
     NotStarted,
     Interrupted,
     Restored,
+    Recovered,
     StorageFailed,
     Expired,
     SizeLimit,
@@ -244,6 +245,7 @@ impl fmt::Display for KeyGapCause {
             Self::NotStarted => "the servers did not record changes before then",
             Self::Interrupted => "no reachable server has applied all changes before then",
             Self::Restored => "a snapshot was restored",
+            Self::Recovered => "the cluster was recovered, and may have lost writes",
             Self::StorageFailed => "the disk was full or has failed",
             Self::Expired => "earlier changes are older than `key_history.retention`",
             Self::SizeLimit => "the old values exceeded `key_history.max_size_mb`",

@@ -95,6 +95,7 @@ impl KeyHistory {
         let by = by.cloned().map(Arc::new);
         match command {
             Command::Restore(_) => queue.skip_to(catalog, KeyGapCause::Restored),
+            Command::KvLossRecord(_) => queue.skip_to(catalog, KeyGapCause::Recovered),
             Command::KvForget(forget) => {
                 let change = KeyChange::new(catalog, KeyAction::Forget, by);
                 queue.push_forget(catalog, forget.scope.clone(), change);

@@ -108,7 +108,7 @@ impl ChangeQueue {
     }
 
     /// Sorts the changes like the rows, and drops those that the history would not retain. The rest
-    /// takes at most three eighths of the history's size, so the next writes do not displace it at once.
+    /// takes at most a quarter of the history's size, which a compaction retains.
     pub(super) fn condense(&mut self, retention: &Retention<'_>) {
         let mut changes = std::mem::take(&mut self.changes);
         changes.sort_by(|(key, it), (other_key, other)| {
@@ -124,7 +124,7 @@ impl ChangeQueue {
             self.changes.extend(retained.drain(..).map(|it| (key.clone(), it)));
         }
         self.bytes = self.changes.iter().map(|(key, it)| it.estimate_bytes(key)).sum();
-        self.shrink_to(retention.settings.bytes_max / 8 * 3);
+        self.shrink_to(retention.settings.bytes_max / 4);
         self.condensed_bytes = self.bytes;
     }
 

@@ -2,10 +2,11 @@
 //!
 //! Rows are only ever inserted, which needs no lookup. A compaction copies the retained ones to a new
 //! database, so it also erases the others' bytes. It starts at half of the configured size, and
-//! retains a quarter. The rest is room for fjall's own compactions.
+//! retains about a quarter. The rest is room for fjall's own compactions.
 
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,7 +105,8 @@ impl HistoryStore {
                 rows = self.append(rows, batch, retention, compaction)?;
             }
             if compaction == Compaction::Allowed && self.is_compaction_due(retention) {
-                rows = self.compact(rows, retention, retention.settings.bytes_max / 4)?;
+                let half = retention.settings.bytes_max / 2;
+                rows = self.compact(rows, retention, &(half..=half))?;
             }
             Ok(rows)
         })?);
@@ -221,10 +223,11 @@ impl HistoryStore {
         retention: &Retention<'_>,
         compaction: Compaction,
     ) -> io::Result<Rows> {
-        let half = retention.settings.bytes_max / 2;
+        let eighth = retention.settings.bytes_max / 8;
         let needed = Rows::estimate_growth(batch.bytes());
-        if compaction == Compaction::Allowed && rows.measure_bytes()? + needed > half {
-            rows = self.compact(rows, retention, half.saturating_sub(needed).min(half / 2))?;
+        if compaction == Compaction::Allowed && rows.measure_bytes()? + needed > 4 * eighth {
+            let size = (2 * eighth).saturating_sub(needed)..=(3 * eighth).saturating_sub(needed);
+            rows = self.compact(rows, retention, &size)?;
         }
         self.ensure_free_space(needed)?;
         if let Some(location) = &self.location {
@@ -250,14 +253,14 @@ impl HistoryStore {
             || self.meta.oldest.is_some_and(|oldest| oldest < overdue)
     }
 
-    /// Deletes the rows that are not retained, and then the oldest ones beyond `bytes_max`.
+    /// Deletes the rows that are not retained, and then the oldest ones beyond `size`.
     fn compact(
         &mut self,
         rows: Rows,
         retention: &Retention<'_>,
-        bytes_max: u64,
+        size: &RangeInclusive<u64>,
     ) -> io::Result<Rows> {
-        self.ensure_free_space(bytes_max.min(rows.measure_bytes()?))?;
+        self.ensure_free_space(rows.measure_bytes()?.min(*size.end()))?;
         let mut sizes = SizeCutoff::default();
         for stored in rows.scan(&KeyScope::Prefix(KvPrefix::new("")), None, retention) {
             let (key, changes) = stored?;
@@ -268,7 +271,7 @@ impl HistoryStore {
         let mut retention = *retention;
         let meta = &mut self.meta;
         meta.coverage.extend_gap(retention.expiry(), KeyGapCause::Expired);
-        if let Some((revision, time)) = sizes.find(bytes_max) {
+        if let Some((revision, time)) = sizes.find(size) {
             retention.cutoff = revision;
             meta.coverage.extend_gap(time, KeyGapCause::SizeLimit);
         }

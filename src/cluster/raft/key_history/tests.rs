@@ -58,7 +58,7 @@ fn oversized_deletion_retains_the_small_values() {
         TestServer::start(KeyHistorySettings { bytes_max: 16 << 20, ..Default::default() });
     server.set("small", "1");
     for number in 0..3 {
-        server.set(&format!("large{number}"), vec![0; (5 << 19) + number]);
+        server.set(&format!("large{number}"), vec![0; (3 << 19) + number]);
     }
     let since = now();
     server.apply(&Command::KvDeleteTree(KvDeleteTree { prefix: KvPrefix::new("") }));
@@ -79,6 +79,31 @@ fn oversized_deletion_retains_the_small_values() {
     }
     expect![[r#"[("large0", true), ("large1", true), ("large2", false), ("small", true)]"#]]
         .assert_eq(&format!("{steps:?}"));
+}
+
+#[test]
+fn large_deletion_survives_later_compactions() {
+    let mut server =
+        TestServer::start(KeyHistorySettings { bytes_max: 16 << 20, ..Default::default() });
+    for number in 0..41 {
+        server.set(&format!("old{number}"), vec![0; 100_000]);
+        server.set(&format!("old{number}"), "");
+        server.set(&format!("tree/{number}"), vec![0; 100_000]);
+    }
+    server.save();
+    let since = now();
+    server.apply(&Command::KvDeleteTree(KvDeleteTree { prefix: KvPrefix::new("tree/") }));
+    server.save();
+    for number in 0..15 {
+        server.set("other", vec![number; 100_000]);
+        server.save();
+    }
+    server.forget("old0");
+    assert_eq!(list_causes(&server.plan_undo(since)), []);
+    assert_eq!(
+        list_causes(&server.plan_undo(since.before(Duration::from_secs(1)))),
+        [KeyGapCause::SizeLimit]
+    );
 }
 
 #[test]

@@ -56,7 +56,9 @@ async fn undo_gives_the_state_of_the_model_or_names_a_gap() {
                 0 => vec![1, 2, 3],
                 _ => vec![leader],
             };
-            victims.iter().for_each(|number| servers.kill(*number));
+            for number in &victims {
+                servers.kill(*number);
+            }
             for number in victims {
                 servers.start(number).await;
             }
@@ -169,7 +171,7 @@ async fn undo(agent: &AgentHandle, since: Now, current: &Keys) -> (Keys, Vec<Str
             UndoStep::Set { value, flags } => drop(keys.insert(key, (value, flags))),
             UndoStep::Delete => drop(keys.remove(&key)),
             UndoStep::Unknown { gap } if gap.cause == KeyGapCause::VersionLimit => {
-                unknown.push(key)
+                unknown.push(key);
             }
             step => panic!("{step:?} for {key}"),
         }

@@ -8,7 +8,7 @@ use lictor_base::model::name::KvKey;
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::SessionId;
 
-use crate::catalog::command::{KvDelete, KvDeleteTree, KvForget, KvLock, KvSet, ReapTombstones};
+use crate::catalog::command::{KvDelete, KvDeleteTree, KvLock, KvSet, ReapTombstones};
 use crate::catalog::reply::{Changes, LockFailure, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
@@ -207,11 +207,12 @@ pub(super) fn delete_tree(
     Reply::Done(revision)
 }
 
-/// Counts as a change of the store, so that a history which has missed the command is discarded.
-pub(super) fn forget_versions(
+/// Applies a command that concerns only the history. It counts as a change of the store, so that a
+/// history which has missed it is discarded.
+pub(super) fn change_history<C>(
     catalog: &mut Catalog,
     revision: Revision,
-    _: &KvForget,
+    _command: &C,
     _: &mut Changes,
 ) -> Reply {
     catalog.tables.kv = revision;

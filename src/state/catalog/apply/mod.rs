@@ -61,7 +61,7 @@ use crate::catalog::apply::acl::auth_method;
 use crate::catalog::command::{
     AbortRestore, AclBootstrap, AclDelete, AclLogin, AclRevocationsRecord, AuthMethodDelete,
     CommitRestore, CoordinateUpdate, Deregistration, Enrolment, FailoverUpdate, JoinTokenRevoke,
-    KvDelete, KvDeleteTree, KvForget, KvLock, KvSet, MachineRemove, MaintenanceEnd,
+    KvDelete, KvDeleteTree, KvForget, KvLock, KvLossRecord, KvSet, MachineRemove, MaintenanceEnd,
     MaintenanceStart, PreparedQueryDelete, ReapTombstones, Registration, SessionDestroy,
     StageRestorePart, Transaction,
 };
@@ -173,9 +173,15 @@ commands! {
     }
     /// Removes the old values of keys from their [history](crate::key_history).
     KvForget(KvForget) {
-        handler: kv::forget_versions(it),
+        handler: kv::change_history(it),
         metrics: None,
         description: format!("forget the old values of `{}`", String::from_utf8_lossy(it.scope.as_bytes())),
+    }
+    /// Restarts the history of keys after a recovery, which may have lost acknowledged writes.
+    KvLossRecord(KvLossRecord) {
+        handler: kv::change_history(it),
+        metrics: None,
+        description: "restart the history of keys",
     }
     /// Creates a session. The revisions in the payload are ignored.
     SessionCreate(Box<Session>) {

@@ -43,6 +43,7 @@ impl Command {
             | Self::KvDelete(_)
             | Self::KvDeleteTree(_)
             | Self::KvForget(_)
+            | Self::KvLossRecord(_)
             | Self::ReapTombstones(_)
             | Self::UpdateCoordinate(_)
             | Self::AutopilotSet(_)

@@ -139,6 +139,7 @@ impl WriteAuthorizer {
             | Command::Enrol(_)
             | Command::ZoneUpdate(_)
             | Command::DnsSettingsChanged(_)
+            | Command::KvLossRecord(_)
             | Command::ReapTombstones(_)
             | Command::Unknown => Err(Denial::Undisclosed),
         }?;
