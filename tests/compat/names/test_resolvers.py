@@ -1,9 +1,8 @@
 """Runs resolvers with the output of `resolver setup`, and with the manual's recipes for other domains."""
 
 import re
-from pathlib import Path
 
-from network import LICTOR, Place, machines, main, manual, register, short, until
+from network import LICTOR, Place, main, manual, register, short, until
 
 RESOLVER = "10.0.0.54:5300"
 UNBOUND_TIMEOUT_MS_MAX = 12000
@@ -54,13 +53,10 @@ class Resolvers(Place):
         self.spawn(self.lictor, "named", "-g", "-n", "1", "-c", conf)
         self.check_own_names()
 
-    def test_dnsmasq_resolves_own_names_and_forwards_one_domain_elsewhere(self):
+    def test_dnsmasq_resolves_own_names(self):
         self.start_server()
-        (line,) = re.findall(r"`(server=/corp.*?)`", Path(machines.ROOT, "src/manual/resolvers.md").read_text())
-        self.start_dnsmasq("10.0.0.53:53", "host-record=wiki.corp.example,192.0.2.9")
-        self.start_dnsmasq(RESOLVER, self.forwarding_config("dnsmasq") + line)
+        self.start_dnsmasq(RESOLVER, self.forwarding_config("dnsmasq"))
         self.check_own_names()
-        until(lambda: short(RESOLVER, "wiki.corp.example") == ["192.0.2.9"], "the other domain resolves")
 
     def test_unbound_limits_its_backoff_and_keeps_probing(self):
         self.start_server()

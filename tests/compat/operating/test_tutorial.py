@@ -21,7 +21,8 @@ RESOLVED_ROOT = os.environ.get("RESOLVED_ROOT", "/" if IS_RESOLVED_INSTALLED els
 # These commands show a state that takes time to settle, so they are retried. All others must succeed at once.
 POLLED_COMMANDS = ("dig ", "lictor status")
 POLL_TIMEOUT_S = 60
-PLACEHOLDERS = {"<...>\n": r"(?:.*\n)*", "<n>": r"\d+", "<uuid>": r"[0-9a-f-]{36}"}
+PLACEHOLDERS = {"<...>\n": r"(?:.*\n)*", "<n>": r"\d+", "<uuid>": r"[0-9a-f-]{36}", "<id>": r"[0-9a-f]{8}",
+                "<time>": r"[\d-]+ [\d:]+"}
 DEV_TABLE_ROW = re.compile(r"^([sc]\d+) +(\S.*?) +(127\S+) +(127\S+)(?: +\d+)?$", re.M)
 
 
