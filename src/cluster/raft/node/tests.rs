@@ -42,7 +42,8 @@ fn test_options(data_dir: Option<&Path>) -> RaftOptions {
         multiplier_min: 1,
         tokens: Arc::new(lictor_state::acl::AclsDisabled),
         clock: || Now(7),
-        key_history: Some(lictor_state::key_history::KeyHistorySettings::default()),
+        // These tests copy a live data directory, in which the history would rename its database.
+        key_history: None,
     }
 }
 
