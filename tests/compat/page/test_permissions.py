@@ -66,5 +66,6 @@ class Permissions(PageTest):
         self.assertNotIn('"write"', self.browser.text())
         self.open("dc1/kv/c/", "Delete folder")
         self.browser.click("Delete folder")
-        self.browser.sees("You cannot delete c/", "Your token lacks key:write on the prefix c/: ", 'key_prefix "c/secret/"')
+        self.browser.sees("You cannot delete c/", "Your token lacks key:write on the prefix c/: ",
+                          'key_prefix "c/secret/"')
         self.assertNotRegex(self.browser.text(), '"write"|Yes, delete')
