@@ -8,7 +8,7 @@ use lictor_base::model::kv::{MUTEX_FLAGS, SEMAPHORE_FLAGS};
 use crate::api::kv::KvPair;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
 use crate::coordination::kv::directory::KeyDirectory;
-use crate::coordination::kv::writer::{KeyWrite, KeyWriter, warn_unless_atomic};
+use crate::coordination::kv::writer::{KeyWrite, apply_differences};
 use crate::coordination::kv::{fetch_list, key_url_path, list_keys};
 use crate::error::CliError;
 use crate::output::Output;
@@ -69,17 +69,7 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if writes.is_empty() {
         output.print_diagnostic("No key needs to change.");
     }
-    warn_unless_atomic(&writes, output);
-    if flags.dry_run {
-        return output
-            .print_lines(&writes.iter().map(KeyWrite::describe_difference).collect::<Vec<_>>());
-    }
-    let writer = KeyWriter {
-        client: &client,
-        describe: KeyWrite::describe_difference,
-        participle: "changed",
-    };
-    writer.write_all(&writes, output)
+    apply_differences(&client, &writes, flags.dry_run, "changed", output)
 }
 
 /// An unset variable leaves an empty segment, whose removal would select the parent folder.

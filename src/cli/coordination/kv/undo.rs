@@ -14,7 +14,7 @@ use crate::coordination::kv::history::{
     READ_CONTEXT, add_gap_hint, decode_value, fetch_versions, has_any_key, history_url_path,
     no_match_error, read_content, require_versions, require_write_access, send_history_request,
 };
-use crate::coordination::kv::writer::{KeyWrite, KeyWriter, warn_unless_atomic};
+use crate::coordination::kv::writer::{KeyWrite, apply_differences, print_differences};
 use crate::coordination::kv::{
     LISTED_KEYS_MAX, format_key_count, list_keys, missing_key_error, parse_key_or_prefix,
 };
@@ -67,18 +67,8 @@ pub(super) fn run(flags: &Flags, output: &mut Output) -> Result<(), CliError> {
     if writes.is_empty() {
         return output.print_line(&format!("Nothing to undo: {summary}"));
     }
-    warn_unless_atomic(&writes, output);
-    if flags.dry_run {
-        return output
-            .print_lines(&writes.iter().map(KeyWrite::describe_difference).collect::<Vec<_>>());
-    }
-    let writer = KeyWriter {
-        client: &client,
-        describe: KeyWrite::describe_difference,
-        participle: "restored",
-    };
-    writer.write_all(&writes, output)?;
-    output.print_line(&format!("Success! {summary}"))
+    apply_differences(&client, &writes, flags.dry_run, "restored", output)?;
+    if flags.dry_run { Ok(()) } else { output.print_line(&format!("Success! {summary}")) }
 }
 
 /// Returns the write, if one is needed, and a sentence about the result.
@@ -168,9 +158,7 @@ fn plan_return_to_time(
     let count = format_key_count(writes.len());
     if !obstacles.is_empty() && !flags.force {
         if flags.dry_run {
-            output.print_lines(
-                &writes.iter().map(KeyWrite::describe_difference).collect::<Vec<_>>(),
-            )?;
+            print_differences(&writes, output)?;
         }
         return Err(CliError::with_hint(
             "Error! Nothing was changed, because of these warnings.",

@@ -76,11 +76,7 @@ impl KeyWriter<'_> {
     }
 
     /// Like [`Self::write`], but a concurrent change is an error, after all other keys are written.
-    pub(super) fn write_all(
-        &self,
-        writes: &[KeyWrite],
-        output: &mut Output,
-    ) -> Result<(), CliError> {
+    fn write_all(&self, writes: &[KeyWrite], output: &mut Output) -> Result<(), CliError> {
         let conflicts = self.write(writes, output)?;
         if conflicts.is_empty() {
             return Ok(());
@@ -224,7 +220,7 @@ impl KeyWrite {
         }
     }
 
-    pub(super) fn describe_difference(&self) -> String {
+    fn describe_difference(&self) -> String {
         format!("{} {}", self.sign(), self.name())
     }
 
@@ -258,8 +254,28 @@ impl KeyWrite {
     }
 }
 
+/// Writes the differences that `kv sync` or `kv undo` has found, or only lists them.
+pub(super) fn apply_differences(
+    client: &AgentClient,
+    writes: &[KeyWrite],
+    is_dry_run: bool,
+    participle: &'static str,
+    output: &mut Output,
+) -> Result<(), CliError> {
+    warn_unless_atomic(writes, output);
+    if is_dry_run {
+        return print_differences(writes, output);
+    }
+    KeyWriter { client, describe: KeyWrite::describe_difference, participle }
+        .write_all(writes, output)
+}
+
+pub(super) fn print_differences(writes: &[KeyWrite], output: &mut Output) -> Result<(), CliError> {
+    output.print_lines(&writes.iter().map(KeyWrite::describe_difference).collect::<Vec<_>>())
+}
+
 /// Warns if the writes need more than one request.
-pub(super) fn warn_unless_atomic(writes: &[KeyWrite], output: &mut Output) {
+fn warn_unless_atomic(writes: &[KeyWrite], output: &mut Output) {
     if split_into_batches(writes).len() > 1 {
         output.print_diagnostic(&format!(
             "note: the {} changes do not fit into one transaction, so they are not atomic; \
