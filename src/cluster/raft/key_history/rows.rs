@@ -9,7 +9,7 @@ use std::iter::Peekable;
 use std::ops::Bound;
 use std::path::Path;
 
-use fjall::{Keyspace, PersistMode, Slice};
+use fjall::{AbstractTree as _, Keyspace, PersistMode, Slice};
 use lictor_base::model::name::{KvKey, KvPrefix};
 use lictor_base::model::report::key_history::KeyScope;
 use lictor_state::key_history::{KeyChange, KeyChanges, Retention};
@@ -72,6 +72,22 @@ impl Rows {
             Self::Memory(_, bytes) => Ok(*bytes),
             Self::Disk(store) => store.bytes_on_disk(),
         }
+    }
+
+    /// Returns the space that fjall may soon add by itself. It writes its memtable to a table, and
+    /// it retains the tables that it has merged for a while.
+    pub(super) fn estimate_background_growth(&self) -> u64 {
+        let Self::Disk(store) = self else { return 0 };
+        let mut bytes = store.database.write_buffer_size();
+        if store.rows.l0_table_count() + TABLES_PER_SAVE_MAX >= usize::from(NEW_TABLES_MAX) {
+            let version = store.rows.tree.current_version();
+            bytes += version
+                .iter_tables()
+                .map(|it| it.metadata.file_size)
+                .sum::<u64>()
+                .min(MERGE_BYTES_MAX);
+        }
+        bytes
     }
 
     /// Inserts sorted changes, and then replaces the metadata.
@@ -219,8 +235,8 @@ pub(super) fn remove_database(path: &Path) -> io::Result<()> {
 }
 
 fn open_database(path: &Path) -> io::Result<FjallStore> {
-    let options =
-        StoreOptions { path: path.into(), rows_keyspace: "changes", cache_bytes: CACHE_BYTES };
+    let options = StoreOptions::new(path, "changes", CACHE_BYTES);
+    let options = StoreOptions { new_tables_max: NEW_TABLES_MAX, ..options };
     FjallStore::open_with_ingested_rows(options).map_err(to_io_error)
 }
 
@@ -304,6 +320,15 @@ fn decode_change(value: &[u8]) -> io::Result<KeyChange> {
 const META_KEY: &str = "meta";
 
 const CACHE_BYTES: u64 = 1 << 20;
+
+/// A merge copies all tables, so it should be rare. fjall delays writes from 20 new tables on.
+const NEW_TABLES_MAX: u8 = 18;
+
+/// A large batch becomes a table, and so do the memtable and its predecessor.
+const TABLES_PER_SAVE_MAX: usize = 3;
+
+/// A larger database has several levels, of which a merge copies only the first.
+const MERGE_BYTES_MAX: u64 = 2 << 30;
 
 /// A larger batch bypasses the journal and the memtable, which would both hold a copy of it.
 const INGESTED_BYTES_MIN: u64 = 1 << 20;

@@ -1,8 +1,8 @@
 //! Saves the queued changes, and keeps the history within its limits.
 //!
 //! Rows are only ever inserted, which needs no lookup. A compaction copies the retained ones to a new
-//! database, so it also erases the others' bytes. It starts at half of the configured size, and
-//! retains about a quarter. The rest is room for fjall's own compactions.
+//! database, so it also erases the others' bytes. It starts before the files can reach half of the
+//! configured size, and copies at most three eighths. It usually retains a quarter.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -105,8 +105,8 @@ impl HistoryStore {
                 rows = self.append(rows, batch, retention, compaction)?;
             }
             if compaction == Compaction::Allowed && self.is_compaction_due(retention) {
-                let half = retention.settings.bytes_max / 2;
-                rows = self.compact(rows, retention, &(half..=half))?;
+                let size = retention.settings.bytes_max / 8 * 3;
+                rows = self.compact(rows, retention, &(size..=size))?;
             }
             Ok(rows)
         })?);
@@ -225,11 +225,12 @@ impl HistoryStore {
     ) -> io::Result<Rows> {
         let eighth = retention.settings.bytes_max / 8;
         let needed = Rows::estimate_growth(batch.bytes());
-        if compaction == Compaction::Allowed && rows.measure_bytes()? + needed > 4 * eighth {
+        let growth = needed + rows.estimate_background_growth();
+        if compaction == Compaction::Allowed && rows.measure_bytes()? + growth > 4 * eighth {
             let size = (2 * eighth).saturating_sub(needed)..=(3 * eighth).saturating_sub(needed);
             rows = self.compact(rows, retention, &size)?;
         }
-        self.ensure_free_space(needed)?;
+        self.ensure_free_space(needed + rows.estimate_background_growth())?;
         if let Some(location) = &self.location {
             rows = rows.move_to_disk(&location.path)?;
         }

@@ -52,6 +52,32 @@ fn flood_drops_the_oldest_changes_and_names_the_gap() {
     assert_eq!((page.keys.len(), list_causes(&page)), (10, vec![]));
 }
 
+/// fjall stores values of this size in its tables, which it copies in the background.
+#[test]
+fn files_stay_within_the_limit_during_compactions() {
+    let bytes_max = 32 << 20;
+    let mut server = TestServer::start(KeyHistorySettings { bytes_max, ..Default::default() });
+    let dir = server.dir.path().to_owned();
+    let peak = std::thread::scope(|scope| {
+        let flood = scope.spawn(|| {
+            for number in 0..60_000 {
+                server.set(&format!("k{}", number % 5_000), vec![b'x'; 850]);
+                if number % 1_200 == 0 {
+                    server.save();
+                }
+            }
+        });
+        let mut peak = 0;
+        while !flood.is_finished() {
+            // A scan fails if a compaction renames a directory.
+            peak = peak.max(bytes_on_disk(&dir).unwrap_or(0));
+            std::thread::sleep(Duration::from_millis(2));
+        }
+        peak
+    });
+    assert!((bytes_max / 2..bytes_max).contains(&peak), "{peak}");
+}
+
 #[test]
 fn oversized_deletion_retains_the_small_values() {
     let mut server =

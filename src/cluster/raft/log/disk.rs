@@ -59,8 +59,7 @@ pub(in crate::raft) struct LogExtent {
 impl LogDatabase {
     /// Opens or creates the database.
     pub(in crate::raft) fn open(path: &Path) -> Result<Self, fjall::Error> {
-        let options =
-            StoreOptions { path: path.into(), rows_keyspace: "log", cache_bytes: CACHE_BYTES };
+        let options = StoreOptions::new(path, "log", CACHE_BYTES);
         FjallStore::open(options).map(Self)
     }
 

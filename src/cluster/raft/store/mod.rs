@@ -24,7 +24,9 @@ pub(in crate::raft) mod journal;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use fjall::compaction::Leveled;
 use fjall::{
     AbstractTree as _, CompressionType, Database, Keyspace, KeyspaceCreateOptions,
     KvSeparationOptions, PersistMode,
@@ -42,6 +44,14 @@ pub(in crate::raft) struct StoreOptions {
     pub(in crate::raft) rows_keyspace: &'static str,
     /// The size of the block cache.
     pub(in crate::raft) cache_bytes: u64,
+    /// The number of new tables with rows at which fjall merges them into the older ones.
+    pub(in crate::raft) new_tables_max: u8,
+}
+
+impl StoreOptions {
+    pub(in crate::raft) fn new(path: &Path, rows_keyspace: &'static str, cache_bytes: u64) -> Self {
+        Self { path: path.into(), rows_keyspace, cache_bytes, new_tables_max: NEW_TABLES_MAX }
+    }
 }
 
 pub(in crate::raft) struct FjallStore {
@@ -158,7 +168,8 @@ impl FjallStore {
         // Store large values in separate blob files (key-value separation). A database created by
         // an earlier version starts doing so only when it is rewritten.
         let large = KvSeparationOptions::default().file_target_size(BLOB_FILE_BYTES);
-        let separate = || keyspace().with_kv_separation(Some(large));
+        let merges = Arc::new(Leveled::default().with_l0_threshold(options.new_tables_max));
+        let separate = || keyspace().with_kv_separation(Some(large)).compaction_strategy(merges);
         let rows = database.keyspace(options.rows_keyspace, separate)?;
         let meta = database.keyspace("meta", keyspace)?;
         Ok(Self { database, rows, meta, options })
@@ -220,6 +231,9 @@ pub(in crate::raft) fn bytes_on_disk(dir: &Path) -> io::Result<u64> {
 const CLOSED_FILE: &str = "closed";
 
 const MEMTABLE_BYTES: u64 = 4 * 1024 * 1024;
+
+/// This is fjall's default.
+const NEW_TABLES_MAX: u8 = 4;
 
 /// The target size of the blob files that hold large values.
 const BLOB_FILE_BYTES: u64 = 8 * 1024 * 1024;

@@ -12,11 +12,7 @@ use fs_err as fs;
 use crate::raft::store::{CLOSED_FILE, FjallStore, StoreOptions, journal};
 
 fn open_store(dir: &Path) -> Result<FjallStore, fjall::Error> {
-    FjallStore::open(StoreOptions {
-        path: dir.join("store"),
-        rows_keyspace: "rows",
-        cache_bytes: 1024 * 1024,
-    })
+    FjallStore::open(StoreOptions::new(&dir.join("store"), "rows", 1024 * 1024))
 }
 
 fn write_keys(store: &FjallStore, keys: impl IntoIterator<Item = u8>, value: &[u8]) {

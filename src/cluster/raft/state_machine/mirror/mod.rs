@@ -74,8 +74,7 @@ impl CatalogMirror {
         let corruption_error =
             |source| RaftNodeError::CorruptMirror { path: path.into(), source: Box::new(source) };
         catch_open_panic(path, || {
-            let options =
-                StoreOptions { path: path.into(), rows_keyspace: "rows", cache_bytes: CACHE_BYTES };
+            let options = StoreOptions::new(path, "rows", CACHE_BYTES);
             let mirror = Self(FjallStore::open(options).map_err(open_error)?);
             let state = mirror.load().map_err(corruption_error)?;
             Ok((mirror, state))
