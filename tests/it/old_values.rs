@@ -1,4 +1,4 @@
-//! Tests the history of keys across the crash and the recovery of a real server.
+//! Tests the history of keys and `kv sync` with real servers that crash, recover or refuse requests.
 
 use std::process::Command;
 
@@ -29,6 +29,21 @@ fn history_survives_a_crash_and_a_recovery_is_a_gap() {
     wait_until("the history names the recovery", || {
         read_history(&server, &format!("timeout?since={since}"))["Gaps"][0]["Cause"] == "recovered"
     });
+}
+
+#[test]
+fn sync_says_that_it_is_not_atomic_if_transactions_are_blocked() {
+    let dir = tempfile::tempdir().unwrap();
+    for name in ["a", "b"] {
+        fs_err::write(dir.path().join(name), "1").unwrap();
+    }
+    let blocked = r#"http_config { block_endpoints = ["/v1/txn"] }"#;
+    let agent = TestAgent::dev().args(["-hcl", blocked]).start();
+    let mut sync = Command::new(env!("CARGO_BIN_EXE_lictor"));
+    sync.env("CONSUL_HTTP_ADDR", agent.http.to_string());
+    let output = sync.args(["kv", "sync"]).arg(dir.path()).arg("app").output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "+ app/a\n+ app/b\n");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("one at a time"), "{output:?}");
 }
 
 fn read_history(server: &TestAgent, path: &str) -> Value {

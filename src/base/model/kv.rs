@@ -32,7 +32,7 @@ impl KvPair {
     /// Returns whether the key has ever been locked, or belongs to a lock or a semaphore.
     #[must_use]
     pub fn is_used_for_locking(&self) -> bool {
-        0 < self.lock_index || [MUTEX_FLAGS, SEMAPHORE_FLAGS].contains(&self.flags)
+        is_used_for_locking(self.lock_index, self.flags)
     }
 
     /// Returns an entry with an empty value, to represent a key that does not exist.
@@ -48,6 +48,12 @@ impl KvPair {
             modify_revision: Revision(0),
         }
     }
+}
+
+/// Like [`KvPair::is_used_for_locking`], for an entry in another representation.
+#[must_use]
+pub fn is_used_for_locking(lock_index: u64, flags: u64) -> bool {
+    lock_index > 0 || [MUTEX_FLAGS, SEMAPHORE_FLAGS].contains(&flags)
 }
 
 /// The key in which `snapshot backup -warn-after` stores when the next backup becomes overdue, as

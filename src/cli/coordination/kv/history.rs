@@ -255,6 +255,10 @@ pub(super) fn send_history_request<T: DeserializeOwned>(
         CliError::HttpStatus { context, code: 400 | 409, body, .. } => {
             CliError::Message(format!("{context}: {body}"))
         }
+        CliError::HttpStatus { context, code: 404, .. } => CliError::with_hint(
+            format!("{context}: the agent or its server has no history of keys"),
+            "upgrade the agent and the servers to lictor 0.20 or later",
+        ),
         error => error,
     })
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::Args;
-use lictor_base::model::kv::{MUTEX_FLAGS, SEMAPHORE_FLAGS};
+use lictor_base::model::kv::is_used_for_locking;
 
 use crate::api::kv::KvPair;
 use crate::client::{AgentClient, ApiRequest, ClientFlags};
@@ -124,7 +124,7 @@ fn compare(
                 found.writes.push(write(pair.key, Some((value, pair.flags)), pair.modify_index));
             }
             None if pair.key.ends_with('/') || directory.would_skip(path) => {}
-            None if pair.lock_index > 0 || [MUTEX_FLAGS, SEMAPHORE_FLAGS].contains(&pair.flags) => {
+            None if is_used_for_locking(pair.lock_index, pair.flags) => {
                 found.locked.push(pair.key);
             }
             // The API replaces the bytes that are not UTF-8, so this is not the key's name.

@@ -110,18 +110,25 @@ impl KeyWriter<'_> {
                 }
                 Ok(failures) => {
                     // Each round removes at least one write.
-                    for FailedOperation { op_index, what } in failures.into_iter().rev() {
-                        let failed = pending.get(op_index).copied();
-                        match failed.filter(|_| !is_atomic && what.ends_with("index is stale")) {
-                            Some(_) => progress.conflicts.push(pending.remove(op_index)),
-                            None => {
-                                let context = failed.map_or_default(KeyWrite::error_context);
-                                return Err(CliError::Message(format!("{context}: {what}")));
-                            }
-                        }
+                    let sent = pending.clone();
+                    for FailedOperation { op_index, what } in failures {
+                        let failed = sent.get(op_index).copied();
+                        let is_conflict = !is_atomic && what.ends_with("index is stale");
+                        let Some(conflict) = failed.filter(|_| is_conflict) else {
+                            let context = failed.map_or_default(KeyWrite::error_context);
+                            return Err(CliError::Message(format!("{context}: {what}")));
+                        };
+                        pending.retain(|it| it.key != conflict.key);
+                        progress.conflicts.push(conflict);
                     }
                 }
                 Err(CliError::HttpStatus { code: 400 | 403..=405 | 413, .. }) => {
+                    if is_atomic && pending.len() > 1 {
+                        output.print_diagnostic(
+                            "note: the agent has refused a transaction, so the keys are written \
+                             one at a time; if the command fails, run it again",
+                        );
+                    }
                     progress.lacks_transactions = true;
                 }
                 Err(error) => return Err(error),
