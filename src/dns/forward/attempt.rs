@@ -11,7 +11,7 @@ use lictor_base::model::limits::FORWARD_TIME_MAX;
 use tokio::time::Instant;
 
 use crate::forward::cache::cap_ttls;
-use crate::forward::exchange::exchange_with_recursor;
+use crate::forward::exchange::{ExchangeError, LateReply, exchange_with_recursor};
 use crate::forward::form::QueryForm;
 use crate::forward::forwarder::ForwarderInner;
 use crate::forward::telemetry;
@@ -34,19 +34,23 @@ pub(in crate::forward) struct Attempt<'a> {
 /// The last exchange of an [`Attempt`].
 pub(in crate::forward) struct AttemptOutcome {
     pub(in crate::forward) form: QueryForm,
-    /// An error means that no reply arrived.
-    pub(in crate::forward) reply: io::Result<ReplyVerdict>,
+    pub(in crate::forward) reply: Result<ReplyVerdict, ExchangeError>,
+}
+
+/// The second try of a query that has timed out. The server may drop queries that it does not
+/// understand, or it may only be slow.
+pub(in crate::forward) struct Retry {
+    first_form: QueryForm,
+    late_reply: Option<Box<LateReply>>,
+    simpler_form: QueryForm,
 }
 
 impl AttemptOutcome {
-    /// Returns the form in which to repeat `query` if it has timed out. The server may drop queries
-    /// that it does not understand.
-    pub(in crate::forward) fn form_after_timeout(
-        &self,
-        query: &UpstreamQuery,
-    ) -> Option<QueryForm> {
-        self.reply.as_ref().err().filter(|error| error.kind() == io::ErrorKind::TimedOut)?;
-        self.form.for_retry(None, query.dnssec_ok)
+    /// Returns the second try of `query`, if it has timed out and has a simpler form.
+    pub(in crate::forward) fn take_retry(&mut self, query: &UpstreamQuery) -> Option<Retry> {
+        let Err(ExchangeError::TimedOut(late_reply)) = &mut self.reply else { return None };
+        let simpler_form = self.form.for_retry(None, query.dnssec_ok)?;
+        Some(Retry { first_form: self.form, late_reply: late_reply.take(), simpler_form })
     }
 }
 
@@ -60,6 +64,19 @@ impl Attempt<'_> {
                 Some(simpler) => form = simpler,
                 None => return AttemptOutcome { form, reply },
             }
+        }
+    }
+
+    /// Sends the query in the simpler form, and meanwhile still accepts an answer to the first one.
+    pub(in crate::forward) async fn retry(self, retry: Retry) -> AttemptOutcome {
+        let Retry { first_form, late_reply, simpler_form } = retry;
+        let late_reply = async { late_reply?.receive().await.ok() };
+        tokio::select! {
+            biased;
+            Some(answer @ ReplyVerdict::Answer(_)) = late_reply => {
+                AttemptOutcome { form: first_form, reply: Ok(answer) }
+            }
+            outcome = self.run(simpler_form) => outcome,
         }
     }
 
@@ -171,7 +188,7 @@ impl Attempt<'_> {
 
     /// Sends the query in one form: over UDP, and over TCP if that reply was truncated or too many
     /// replies did not match. An off-path attacker cannot send the latter over TCP.
-    async fn exchange(&self, form: QueryForm) -> io::Result<ReplyVerdict> {
+    async fn exchange(&self, form: QueryForm) -> Result<ReplyVerdict, ExchangeError> {
         let verdict = self.exchange_over(QueryTransport::Udp, form).await?;
         if !matches!(verdict, ReplyVerdict::Truncated | ReplyVerdict::Wrong(_)) {
             return Ok(verdict);
@@ -186,7 +203,7 @@ impl Attempt<'_> {
         &self,
         transport: QueryTransport,
         form: QueryForm,
-    ) -> io::Result<ReplyVerdict> {
+    ) -> Result<ReplyVerdict, ExchangeError> {
         let Self { shared, server, query, .. } = *self;
         let sent_query = wire::encode_query(query, form, (shared.options.entropy)())
             .map_err(io::Error::other)?;

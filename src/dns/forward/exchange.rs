@@ -19,6 +19,30 @@ use crate::forward::sockets::SocketPool;
 use crate::forward::telemetry;
 use crate::forward::wire::{EncodedQuery, QueryTransport, ReplyVerdict, classify_reply};
 
+/// The reason why an exchange has no reply.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::forward) enum ExchangeError {
+    #[error("timed out")]
+    TimedOut(Option<Box<LateReply>>),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// A UDP query that has timed out. Its socket stays open, so that a slow server can still reply.
+#[derive(Debug)]
+pub(in crate::forward) struct LateReply {
+    socket: UdpSocket,
+    sent_query: EncodedQuery,
+    wrong_replies: usize,
+}
+
+impl LateReply {
+    /// Waits without a time limit.
+    pub(in crate::forward) async fn receive(&mut self) -> io::Result<ReplyVerdict> {
+        receive_udp(&self.socket, &self.sent_query, &mut self.wrong_replies).await
+    }
+}
+
 /// Sends a query and waits for a matching reply. After [`MISMATCHED_REPLIES_MAX`] mismatched
 /// replies, returns the verdict for the last one.
 ///
@@ -30,30 +54,34 @@ pub(in crate::forward) async fn exchange_with_recursor(
     sent_query: &EncodedQuery,
     transport: QueryTransport,
     time_limit: Duration,
-) -> io::Result<ReplyVerdict> {
+) -> Result<ReplyVerdict, ExchangeError> {
     if transport == QueryTransport::Tcp {
         // Boxed, so that this rare case does not enlarge every UDP exchange.
-        return Box::pin(timeout(time_limit, exchange_tcp(recursor, sent_query))).await?;
+        let reply = Box::pin(timeout(time_limit, exchange_tcp(recursor, sent_query))).await;
+        return Ok(reply.map_err(|_| ExchangeError::TimedOut(None))??);
     }
     let socket = sockets.connect(recursor)?;
     let mut wrong_replies = 0;
     // Retransmit the query once in case of packet loss. The ID, letter case and source port stay
     // the same, so an attacker who forges replies gets no second set of values to hit.
     for _ in 0..2 {
-        let attempt = exchange_udp(&socket, sent_query, &mut wrong_replies);
+        let attempt = async {
+            socket.send(&sent_query.bytes).await?;
+            receive_udp(&socket, sent_query, &mut wrong_replies).await
+        };
         if let Ok(verdict) = timeout(time_limit / 2, attempt).await {
-            return verdict.inspect(|_| sockets.recycle(recursor, socket));
+            return Ok(verdict.inspect(|_| sockets.recycle(recursor, socket))?);
         }
     }
-    Err(io::ErrorKind::TimedOut.into())
+    let late = LateReply { socket, sent_query: sent_query.clone(), wrong_replies };
+    Err(ExchangeError::TimedOut(Some(Box::new(late))))
 }
 
-async fn exchange_udp(
+async fn receive_udp(
     socket: &UdpSocket,
     sent_query: &EncodedQuery,
     wrong_replies: &mut usize,
 ) -> io::Result<ReplyVerdict> {
-    socket.send(&sent_query.bytes).await?;
     // The buffer is on the stack, so that a waiting query has none.
     let receive = || {
         let mut buffer = [0; UDP_REPLY_BYTES_MAX];

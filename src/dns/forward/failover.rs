@@ -8,7 +8,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::model::limits::FORWARD_TIME_MAX;
 use tokio::time::{Instant, timeout};
 
-use crate::forward::attempt::{Attempt, AttemptOutcome};
+use crate::forward::attempt::{Attempt, AttemptOutcome, Retry};
 use crate::forward::cache::{AnswerTrust, cap_ttls, is_negative_answer};
 use crate::forward::form::{FormMemory, QueryForm};
 use crate::forward::forwarder::ForwarderInner;
@@ -34,8 +34,8 @@ enum ServerResult {
     /// An empty reply that is used only if no server answers at all.
     Lame(UpstreamAnswer),
     Useless,
-    /// No reply arrived. After a timeout, the query may still work in the given form.
-    Silent(Option<QueryForm>),
+    /// No reply arrived. After a timeout, a second try may still work.
+    Silent(Option<Retry>),
 }
 
 impl Failover<'_> {
@@ -50,7 +50,7 @@ impl Failover<'_> {
             .lock()
             .candidates_in_query_order(shared.clock.now(), &mut shared.rng.lock());
         let mut untried = candidates.into_iter();
-        let mut retries: Vec<(RecursorCandidate, QueryForm)> = Vec::new();
+        let mut retries: Vec<(RecursorCandidate, Retry)> = Vec::new();
         let mut pending = FuturesUnordered::new();
         let mut failure = UpstreamError::Unreachable;
         let mut negative = None;
@@ -60,13 +60,15 @@ impl Failover<'_> {
             let has_time = Instant::now() < deadline;
             let next = untried.next().filter(|_| has_time && negative.is_none());
             if let Some(next) = next {
-                pending.push(self.query_server(next, self.first_form(next), deadline));
+                pending.push(self.query_server(next, None, deadline));
             } else if has_time {
                 // The servers that timed out come last, unless they are known to be down.
                 let selector = upstreams.selector.lock();
                 let retries =
                     retries.drain(..).filter(|(it, _)| !selector.has_failures(it.address));
-                pending.extend(retries.map(|(it, form)| self.query_server(it, form, deadline)));
+                pending.extend(
+                    retries.map(|(it, retry)| self.query_server(it, Some(retry), deadline)),
+                );
             }
             // A recursor without a working upstream gets only a head start, which suffices for its
             // own names. Its answer is still awaited if no later recursor has a positive one.
@@ -97,7 +99,7 @@ impl Failover<'_> {
                 ServerResult::Lame(answer) => lame = lame.or(Some(answer)),
                 // An error response is more informative than another server's timeout.
                 ServerResult::Useless => failure = UpstreamError::Useless,
-                ServerResult::Silent(form) => retries.extend(form.map(|it| (candidate, it))),
+                ServerResult::Silent(retry) => retries.extend(retry.map(|it| (candidate, it))),
             }
         }
         if let Some(doubtful) = aliases.or(negative).or(lame) {
@@ -119,18 +121,22 @@ impl Failover<'_> {
         candidate.needed_form.unwrap_or(self.upstreams.config.full_form)
     }
 
-    /// Queries one server, beginning with `form`, and updates its health and its needed form.
+    /// Queries one server, and updates its health and its needed form.
     async fn query_server(
         &self,
         candidate: RecursorCandidate,
-        form: QueryForm,
+        retry: Option<Retry>,
         deadline: Instant,
     ) -> (RecursorCandidate, ServerResult) {
         let Self { shared, upstreams, query } = *self;
         let server = candidate.address;
         let attempt = Attempt { shared, upstreams, server, query, deadline, is_for_client: true };
-        let outcome = attempt.run(form).await;
-        let retry_form = outcome.form_after_timeout(query);
+        let mut outcome = match retry {
+            // Boxed, so that this rare case does not enlarge every query in flight.
+            Some(retry) => Box::pin(attempt.retry(retry)).await,
+            None => attempt.run(self.first_form(candidate)).await,
+        };
+        let retry = outcome.take_retry(query);
         let AttemptOutcome { form, reply } = outcome;
         let with_server = |answer| UpstreamAnswer { server: Some(server), ..answer };
         let result = match reply {
@@ -163,7 +169,7 @@ impl Failover<'_> {
             Err(error) => {
                 tracing::debug!(%server, %error, "a DNS server did not answer");
                 self.record_lost_query(server);
-                ServerResult::Silent(retry_form)
+                ServerResult::Silent(retry)
             }
         };
         (candidate, result)

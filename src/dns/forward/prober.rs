@@ -79,10 +79,11 @@ async fn probe_server(
     let deadline = Instant::now() + FORWARD_TIME_MAX;
     let attempt = Attempt { shared, upstreams, server, query, deadline, is_for_client: false };
     let full_form = upstreams.config.full_form;
-    let first = attempt.run(full_form).await;
-    let retry_form = first.form_after_timeout(query);
-    let AttemptOutcome { form, reply } = match retry_form {
-        Some(form) => attempt.run(form).await,
+    let mut first = attempt.run(full_form).await;
+    let retry = first.take_retry(query);
+    let has_timed_out = retry.is_some();
+    let AttemptOutcome { form, reply } = match retry {
+        Some(retry) => attempt.retry(retry).await,
         None => first,
     };
     let outcome = match reply {
@@ -123,7 +124,7 @@ async fn probe_server(
     } else if outcome == ProbeOutcome::Resolved {
         upstreams.selector.lock().update_forms(server, FormMemory::record_probe_in_full_form);
     }
-    let is_late = retry_form.is_some() && !is_form_known;
+    let is_late = has_timed_out && !is_form_known;
     if upstreams.selector.lock().record_probe_response(server, is_late) {
         upstreams.cache.record_recursor_recovery(now);
         tracing::info!(recursor = %server, "the recursor is responding again");

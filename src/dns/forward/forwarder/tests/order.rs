@@ -59,8 +59,7 @@ async fn error_fails_over_to_next_recursor() {
 #[tokio::test]
 async fn timeout_fails_over_to_next_recursor() {
     // An unresponsive recursor receives each UDP query twice, because the forwarder retransmits
-    // once. A late answer has no effect, because the forwarder has closed the query's socket by
-    // then.
+    // once. A late answer has no effect if a later recursor answers.
     check(
         SHORT_TIMEOUT,
         &[
@@ -227,6 +226,14 @@ async fn own_listener_is_rejected_as_recursor() {
     let host = ForwarderHost { listeners: vec!["0.0.0.0:8600".parse().unwrap()], ..test_host() };
     let refused = Forwarder::new(&config, host).await;
     assert_eq!(refused.err(), Some(ForwardError::OwnListener(address)));
+}
+
+#[tokio::test]
+async fn answer_that_arrives_during_the_retry_is_used() {
+    let recursors = start_recursors(&[(&[&[Late]], &[&[Silence]])]).await;
+    let forwarder = forwarder(&config(&recursors, SHORT_TIMEOUT), test_options());
+    let fetched = forwarder.answer_from_cache_or_recursors(a_query("www.example.")).await;
+    assert_eq!(format_fetched(&fetched), "NoError, www.example. 60 A");
 }
 
 #[tokio::test]
