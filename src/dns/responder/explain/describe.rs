@@ -118,7 +118,9 @@ pub(super) fn describe_outcome(
         LookupOutcome::FromServer(UpstreamResult::Answered(answer)) => {
             describe_upstream_answer(answer, "a server")
         }
-        LookupOutcome::Pending(PendingLookup::Recursor(_)) => "needs a recursor".to_owned(),
+        LookupOutcome::Pending(PendingLookup::Recursor(_)) => {
+            "is left to the forwarder of the queried agent".to_owned()
+        }
         LookupOutcome::Pending(PendingLookup::Excerpt(_) | PendingLookup::Server(_)) => {
             "needs a server".to_owned()
         }

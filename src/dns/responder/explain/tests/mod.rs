@@ -434,7 +434,7 @@ fn explain_does_not_query_recursors() {
         question  example.com. IN A, udp from 127.0.0.1, flags rd
                   edns udp 1232
         target    an external name, outside the served domains and zones
-        outcome   needs a recursor
+        outcome   is left to the forwarder of the queried agent
         pending   recursor query for example.com. A"#]],
     );
     check(
