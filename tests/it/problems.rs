@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use fs_err as fs;
+use hickory_proto::op::{Message, ResponseCode};
 use lictor_base::fixture::scaled;
 use lictor_dns::responder::{QueryOptions, build_query};
 use serde_json::{Value, json};
@@ -50,6 +51,24 @@ fn problems_of_a_client_agent_are_reported_everywhere_until_they_end() {
 
     client.kill();
     wait_for_status(&other, "", 1, "WARNING: node c1 failed");
+}
+
+#[test]
+fn zones_get_servfail_if_their_directory_is_missing_at_startup() {
+    let data = tempfile::tempdir().unwrap();
+    let zones = tempfile::tempdir().unwrap();
+    write_zone(zones.path(), "10.0.0.1");
+    let path = zones.path().to_owned();
+    let start = || TestAgent::server(data.path()).args([Path::new("-zones-dir"), &path]).start();
+    start().kill();
+    drop(zones);
+    for _ in 0..2 {
+        let agent = start();
+        let query = build_query("ns1.example.test", "A", &QueryOptions::default(), 1).unwrap();
+        let answer = Message::from_vec(&query_udp(agent.dns, &query).unwrap()).unwrap();
+        assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
+        agent.kill();
+    }
 }
 
 #[test]

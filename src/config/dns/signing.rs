@@ -86,7 +86,7 @@ impl SigningConfig {
                 Err(error) => {
                     loaded.rejected.push(RejectedZone {
                         path: path.clone(),
-                        apex: Some(apex.clone()),
+                        apexes: vec![apex.clone()],
                         errors: vec![error],
                     });
                     previous.cloned()

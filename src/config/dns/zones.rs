@@ -27,6 +27,7 @@ pub struct LoadedZones {
     pub signing_errors: Vec<ConfigError>,
     /// Warnings for all files, including rejected ones.
     pub warnings: Vec<ConfigError>,
+    pub(crate) is_unlisted: bool,
 }
 
 /// A zone file that failed to load.
@@ -34,8 +35,8 @@ pub struct LoadedZones {
 pub struct RejectedZone {
     /// The file, or the directory if it could not be listed.
     pub path: PathBuf,
-    /// The zone that the file was meant to define, in lowercase, as far as that is known.
-    pub apex: Option<String>,
+    /// The zones that were meant to be defined there, in lowercase, as far as they are known.
+    pub apexes: Vec<String>,
     /// The reasons why loading failed. Never empty.
     pub errors: Vec<ConfigError>,
 }
@@ -44,6 +45,11 @@ impl LoadedZones {
     /// Returns the errors of all rejected files, followed by `signing_errors`.
     pub fn errors(&self) -> impl Iterator<Item = &ConfigError> {
         self.rejected.iter().flat_map(|rejected| &rejected.errors).chain(&self.signing_errors)
+    }
+
+    /// Returns the rejection of the directory itself, if it could not be listed.
+    pub fn unlisted_directory_mut(&mut self) -> Option<&mut RejectedZone> {
+        self.rejected.first_mut().filter(|_| self.is_unlisted)
     }
 
     /// Adds a warning for each zone that is also forwarded, because its file takes precedence.
@@ -103,9 +109,10 @@ pub fn load_zones(dir: &Path) -> LoadedZones {
         Err(error) => {
             loaded.rejected.push(RejectedZone {
                 path: dir.to_owned(),
-                apex: None,
+                apexes: Vec::new(),
                 errors: vec![error],
             });
+            loaded.is_unlisted = true;
             return loaded;
         }
     };
@@ -131,7 +138,7 @@ pub fn load_zones(dir: &Path) -> LoadedZones {
                             .with_hint("keep one of the files");
                         loaded.rejected.push(RejectedZone {
                             path,
-                            apex: Some(zone.folded_apex()),
+                            apexes: vec![zone.folded_apex()],
                             errors: vec![error],
                         });
                     }
@@ -140,8 +147,8 @@ pub fn load_zones(dir: &Path) -> LoadedZones {
             Err(ZoneParseError { apex, errors, warnings, anomalies: odd }) => {
                 loaded.warnings.extend(warnings);
                 odd_records.merge(odd);
-                let apex = apex.map(|apex| zone::folded_name(&apex));
-                loaded.rejected.push(RejectedZone { path, apex, errors });
+                let apexes = apex.iter().map(|apex| zone::folded_name(apex)).collect();
+                loaded.rejected.push(RejectedZone { path, apexes, errors });
             }
         }
     }

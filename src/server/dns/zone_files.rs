@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::durable;
 use lictor_base::model::config::dns::DnsConfig;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
@@ -56,6 +57,7 @@ impl ZoneFiles {
         let dir = config.settings.zones_dir.clone();
         let signing = config.dns_signing.clone();
         let forward = config.forward.clone();
+        let record = config.data_dir.as_ref().map(|it| it.join(APEXES_FILE));
         let count = signing.zone_count();
         let signing_count = (0 < count || self.signing_count.is_some()).then_some(count);
         if dir.is_none() && count == 0 {
@@ -64,6 +66,9 @@ impl ZoneFiles {
         self.update_on_blocking_thread(move |previous| {
             let mut loaded = dir.as_deref().map_or_default(lictor_config::load_zones);
             loaded.warn_about_forwarded_zones(&forward);
+            if let Some(record) = &record {
+                remember_apexes(&mut loaded, record);
+            }
             let to_sign = loaded.zones.iter().filter(|(_, zone)| signing.has_zone(zone));
             if to_sign.flat_map(|(_, zone)| zone.rrsets()).count() <= rrsets_max {
                 let previous = Self { signing_count, ..previous.clone() };
@@ -250,7 +255,25 @@ impl ZoneFiles {
 }
 
 fn rejected_apexes(loaded: &LoadedZones) -> BTreeSet<String> {
-    loaded.rejected.iter().filter_map(|file| file.apex.clone()).collect()
+    loaded.rejected.iter().flat_map(|file| file.apexes.clone()).collect()
+}
+
+/// Stores the names of the zones in `record`. If their directory cannot be listed, they are read
+/// from there instead, so that their queries do not go to the recursors.
+fn remember_apexes(loaded: &mut LoadedZones, record: &Path) {
+    let stored = fs_err::read_to_string(record).unwrap_or_default();
+    if let Some(directory) = loaded.unlisted_directory_mut() {
+        directory.apexes = stored.lines().map(str::to_owned).collect();
+        return;
+    }
+    let mut apexes = rejected_apexes(loaded);
+    apexes.extend(loaded.zones.iter().map(|(_, zone)| zone.folded_apex()));
+    let text: String = apexes.into_iter().map(|apex| apex + "\n").collect();
+    if text != stored
+        && let Err(error) = durable::write_atomically(record, text.as_bytes())
+    {
+        tracing::warn!(%error, "cannot store the names of the zones");
+    }
 }
 
 fn log_load_results(dir: Option<&Path>, loaded: &LoadedZones) {
@@ -291,3 +314,6 @@ fn log_signed_zones(signed: &SignedZones, previous: &SignedZones) {
 
 /// The most RRsets that are signed before the agent starts to answer, which takes about a second.
 const SIGNED_AT_STARTUP_RRSETS_MAX: usize = 5_000;
+
+/// A file in the data directory, with one zone per line.
+const APEXES_FILE: &str = "zone-names";
