@@ -61,7 +61,7 @@ fn files_stay_within_the_limit_during_compactions() {
     let peak = std::thread::scope(|scope| {
         let flood = scope.spawn(|| {
             for number in 0..60_000 {
-                server.set(&format!("k{}", number % 5_000), vec![b'x'; 850]);
+                server.set(&format!("k{}", number % 5_000), format!("{number:850}"));
                 if number % 1_200 == 0 {
                     server.save();
                 }
