@@ -6,6 +6,7 @@
     reason = "`ConfigError` already includes the path and adds its own hints"
 )]
 
+use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::fmt;
 use std::fs::{self, File};
@@ -104,8 +105,6 @@ pub(crate) struct MergedSources {
     pub(crate) permission_warnings: Vec<String>,
     pub(crate) files: ConfigFiles,
     no_effect_keys: IgnoredKeys,
-    /// The canonical form of the paths that follow the one being read.
-    later_paths: Vec<PathBuf>,
 }
 
 /// Omits the contents, which include secrets.
@@ -126,13 +125,22 @@ pub(crate) fn read_and_merge(sources: &ConfigSources, substitutes: &Substitutes)
         permission_warnings: Vec::new(),
         files: ConfigFiles::default(),
         no_effect_keys: IgnoredKeys::new(),
-        later_paths: Vec::new(),
     };
+    let last_positions: HashMap<PathBuf, usize> = (sources.paths.iter().enumerate().skip(1))
+        .filter_map(|(index, path)| Some((fs::canonicalize(path).ok()?, index)))
+        .collect();
     for (index, path) in sources.paths.iter().enumerate() {
-        let later = sources.paths.iter().skip(index + 1);
-        merged.later_paths = later.filter_map(|path| fs::canonicalize(path).ok()).collect();
+        // A file that is named twice is read once, and still overrides the files in between.
+        let is_named_later = |file: &Path| {
+            let names = [file.to_owned(), file.with_file_name(".")];
+            let mut names = names.into_iter().flat_map(fs::canonicalize);
+            index + 1 < sources.paths.len()
+                && names.any(|name| last_positions.get(&name).is_some_and(|last| *last > index))
+        };
         for (file, format) in merged.list_files(path, sources) {
-            merged.add_file(&file, format, substitutes);
+            if !is_named_later(&file) {
+                merged.add_file(&file, format, substitutes);
+            }
         }
     }
     let files = std::mem::replace(&mut merged.root, root);
@@ -204,13 +212,7 @@ impl MergedSources {
         files
     }
 
-    /// Adds a file, unless a later path names it or its directory. A file that is named twice is
-    /// thus read once, and still overrides the files in between.
     fn add_file(&mut self, path: &Path, format: ConfigFormat, substitutes: &Substitutes) {
-        let names = [path.to_owned(), path.with_file_name(".")];
-        if names.iter().flat_map(fs::canonicalize).any(|name| self.later_paths.contains(&name)) {
-            return;
-        }
         let source: Arc<str> = Arc::from(path.display().to_string());
         let (bytes, format) = match substitutes.get(&source) {
             Some(Substitute::Nothing) => return,
