@@ -124,29 +124,25 @@ async fn list_checks_in_state(api: Api, call: SharedCall) -> Result<Response, Ap
             state != ANY_STATE || selection.can_exclude_nodes() || filter.can_exclude_items(),
         ),
     };
-    let is_selected = |check: &Check, node: &Node| {
-        (state == ANY_STATE || state == check.status_str())
-            && call.can_see_check(check)
-            && selection.matches(node)
-    };
+    let status = Some(&*state).filter(|it| *it != ANY_STATE);
+    let is_selected =
+        |check: &Check, node: &Node| call.can_see_check(check) && selection.matches(node);
     // A gateway reads the instances of these checks, so it must also learn that one has moved.
-    let source =
-        |view: &View| {
-            let versions = view.nodes().flat_map(|entry| {
-                entry.checks.values().filter(|check| is_selected(check, &entry.node)).map(|check| {
-                    let service = check.service.as_ref().and_then(|it| entry.services.get(&it.id));
-                    (check.modify_revision, service.map(|it| it.modify_revision))
-                })
-            });
-            let is_full = read_topics.scope == TopicScope::Full;
-            fingerprint(versions.chain(is_full.then(|| {
-                (view.table_revisions().checks.max(view.table_revisions().restored), None)
-            })))
-        };
-    let render = |view: &View| {
-        let selected = view.nodes().flat_map(|entry| {
-            entry.checks.values().filter(|check| is_selected(check, &entry.node))
+    let source = |view: &View| {
+        let checks = view.checks_with_status(status);
+        let selected = checks.filter(|(entry, check)| is_selected(check, &entry.node));
+        let versions = selected.map(|(entry, check)| {
+            let service = check.service.as_ref().and_then(|it| entry.services.get(&it.id));
+            (check.modify_revision, service.map(|it| it.modify_revision))
         });
+        let tables = view.table_revisions();
+        let is_full = read_topics.scope == TopicScope::Full;
+        fingerprint(versions.chain(is_full.then_some((tables.checks.max(tables.restored), None))))
+    };
+    let render = |view: &View| {
+        let checks = view.checks_with_status(status);
+        let selected =
+            checks.filter_map(|(entry, check)| is_selected(check, &entry.node).then_some(check));
         let items = near::sort_by_rtt(&api, &call, selected, |check| &check.node);
         call.serialize_body(
             &filter

@@ -13,6 +13,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::report::audit::AuditKind;
 use lictor_state::acl::NamedResource;
 use lictor_state::catalog::command::{KvDelete, KvDeleteTree, KvLock, KvSet};
+use lictor_state::catalog::folders::WalkStep;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
 
@@ -188,28 +189,27 @@ fn collect_visible_keys<'v>(
     separator: Option<&str>,
 ) -> Vec<LossyKey<'v>> {
     let mut keys: Vec<LossyKey<'_>> = Vec::new();
-    for entry in view.kv_pairs_with_prefix(prefix).filter(|e| call.can_see_key(&e.key)) {
-        let key = LossyKey(truncate_at_separator(entry.key.as_bytes(), prefix.len(), separator));
-        // Keys are sorted, so duplicates caused by truncation are adjacent.
-        if keys.last() != Some(&key) {
-            keys.push(key);
+    view.walk_keys(prefix, |key| {
+        if !call.can_see_key(key) {
+            return WalkStep::Next;
         }
-    }
+        let folder =
+            separator.and_then(|it| truncate_at_separator(key.as_bytes(), prefix.len(), it));
+        keys.push(LossyKey(folder.unwrap_or(key.as_bytes())));
+        folder.map_or(WalkStep::Next, |folder| WalkStep::SkipPrefix(folder.len()))
+    });
     keys
 }
 
-/// Truncates a key just after the first separator that follows the prefix.
+/// Truncates a key just after the first separator that follows the prefix, if there is one.
 fn truncate_at_separator<'a>(
     key: &'a [u8],
     prefix_bytes: usize,
-    separator: Option<&str>,
-) -> &'a [u8] {
-    let Some(separator) = separator.map(str::as_bytes) else { return key };
-    let rest = key.get(prefix_bytes..).unwrap_or_default();
-    let Some(at) = rest.windows(separator.len()).position(|window| window == separator) else {
-        return key;
-    };
-    key.get(..prefix_bytes + at + separator.len()).unwrap_or(key)
+    separator: &str,
+) -> Option<&'a [u8]> {
+    let mut windows = key.get(prefix_bytes..)?.windows(separator.len());
+    let at = windows.position(|window| window == separator.as_bytes())?;
+    key.get(..prefix_bytes + at + separator.len())
 }
 
 /// Sets a key's value, optionally with a CAS check or while acquiring or releasing a lock.

@@ -12,6 +12,7 @@ use lictor_state::catalog::View;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::selection::Verdict;
 use lictor_state::catalog::severity::HealthEvaluator;
+use lictor_state::catalog::state::Instance;
 use lictor_state::catalog::state::{NodeEntry, ServiceEntry};
 use lictor_state::diagnosis::notices::{find_unsynced_instances, list_service_notices};
 use lictor_state::diagnosis::{ClusterSummary, find_lost_instances};
@@ -68,7 +69,9 @@ async fn get_overview(api: Api, call: SharedCall) -> Result<Response, ApiError> 
                 .extend(call.can_see_node(&leader.node).then(|| leader.node.as_str()));
         }
         let nodes = view.nodes().filter(|entry| call.can_see_node(&entry.node.name));
-        let services = evaluator.evaluate_all(view, &lost, |it| call.can_see_instance(it));
+        let is_visible: &dyn Fn(&Instance) -> bool = &|it| call.can_see_instance(it);
+        let is_visible = (!call.acl.allows_all()).then_some(is_visible);
+        let services = evaluator.evaluate_all(view, &lost, is_visible);
         overview.rank(&facts, nodes.map(|it| it.failing_node_checks(backend.now())), &services);
         overview.truncate(per_kind);
         overview.problems.iter_mut().for_each(|it| lost.mark_if_vanished(it));

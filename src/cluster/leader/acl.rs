@@ -7,7 +7,6 @@ use lictor_state::catalog::{Command, View};
 /// Returns commands that delete all expired tokens.
 #[must_use]
 pub fn plan_expired_token_deletion(view: &View, now: Now) -> Vec<Command> {
-    let tokens = view.acl_tokens();
-    let expired = tokens.iter().filter(|token| token.is_expired(now));
-    expired.map(|t| Command::AclTokenDelete(AclDelete { id: t.accessor.clone() })).collect()
+    let expired = view.expired_acl_tokens(now).cloned();
+    expired.map(|id| Command::AclTokenDelete(AclDelete { id })).collect()
 }

@@ -224,7 +224,7 @@ fn list_topics(request: &SubscribeRequest) -> Vec<Topic> {
     let keys = request.known.iter().map(|(key, _)| match key {
         ExcerptKey::Service(name) => Topic::Instances(name.clone()),
         ExcerptKey::Node(name) => Topic::Node(name.clone()),
-        ExcerptKey::Token(_) => Topic::Acl,
+        ExcerptKey::Token(secret) => Topic::Token(*secret),
     });
     keys.chain(request.prefetch.is_some().then_some(Topic::Discovery)).collect()
 }

@@ -19,7 +19,7 @@ pub(crate) fn service_gauges(handle: &RunningAgentHandle, cluster: &ClusterStatu
     let mut summary = summarize_cluster(handle, cluster, &handle.identity.node, &view, &acl);
     let evaluator =
         HealthEvaluator::new(&settings.selection, settings.only_passing, handle, handle.now());
-    let mut services = evaluator.evaluate_all(&view, &summary.lost, |_| true);
+    let mut services = evaluator.evaluate_all(&view, &summary.lost, None);
     services.sort_by_cached_key(ServiceHealth::rank);
     let nodes = view.nodes().map(|it| it.failing_node_checks(handle.now()));
     summary.overview.rank(&summary.facts, nodes, &services);

@@ -1,8 +1,8 @@
 //! Resolves the identity behind a request (a `Principal`, usually an ACL token) to its permissions
 //! (an `Authorizer`), using the ACL data in the catalog.
 //!
-//! Authorizers are cached, and rebuilt after any token, policy or role changes. A client agent
-//! fetches each token from a server on first use and then subscribes to it. Changes therefore apply
+//! Authorizers are cached, and rebuilt when the token's own grants change. A client agent fetches
+//! each token from a server on first use and then subscribes to it. Changes therefore apply
 //! immediately, and cached tokens keep working while no server is reachable.
 
 mod deny_record;
@@ -25,21 +25,20 @@ pub(crate) mod reloader;
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use lictor_base::model::limits::TOKENS_CACHED_MAX;
 use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
-use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
 use lictor_cluster::remote::{CatalogCache, RemoteQueryError, SubscribeOutcome};
 use lictor_config::{Config, DownPolicy};
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, SecretHash};
 use lictor_state::acl::{
     AccessLevel, AgentTokenKind, Authorizer, DefaultPolicy, MissingRules, NamedResource, RuleSet,
-    RuleSettings, TokenChangeFuture, TokenError, TokenLookupFuture, TokenResolver,
+    RuleSettings, TokenChangeFuture, TokenError, TokenGrants, TokenLookupFuture, TokenResolver,
 };
 use lictor_state::catalog::{ExcerptKey, View};
 use lictor_state::publish::ViewReader;
@@ -86,11 +85,11 @@ struct ResolverMetrics {
 
 #[derive(Clone)]
 struct CachedAuthorizer {
-    /// The revision of the ACL table that this entry was built from.
+    /// The revision of the ACL table at which the token last had these grants.
     revision: Revision,
     settings: AclSettings,
-    expires: Option<Now>,
-    /// `None` if no valid token has this secret.
+    /// Both are `None` if no valid token has this secret.
+    grants: Option<Arc<TokenGrants>>,
     authorizer: Option<Authorizer>,
 }
 
@@ -207,7 +206,7 @@ impl CatalogTokenResolver {
         if let Some(cached) = &before
             && cached.revision == revision
             && cached.settings == settings
-            && cached.expires.is_none_or(|expires| now < expires)
+            && cached.grants.as_ref().is_none_or(|grants| !grants.is_expired(now))
         {
             if let Some(counters) = counters {
                 counters.cache_hits.increment(1);
@@ -219,28 +218,41 @@ impl CatalogTokenResolver {
         }
         let grants = view.grants_for_secret(SecretHash::from_secret(secret.as_str()));
         let grants = grants.filter(|grants| !grants.is_expired(now));
-        let expires = grants.as_ref().and_then(|grants| grants.expires);
-        let rules = RuleSettings {
-            datacenter: self.datacenter.clone(),
-            default: settings.default_policy,
-            enable_key_list_policy: settings.enable_key_list_policy,
-            missing_rules: self.missing_rules.clone(),
-        };
-        let authorizer = grants.map(|grants| grants.build_authorizer(&rules));
-        // Reuse the previous authorizer instance if the permissions are unchanged. Cached DNS
-        // answers are tied to that instance, and a new one would invalidate them.
-        let authorizer = match (authorizer, before.and_then(|before| before.authorizer)) {
-            (Some(authorizer), Some(before)) => Some(authorizer.reuse_previous_if_equal(&before)),
-            (authorizer, _) => authorizer,
+        let authorizer = match before {
+            Some(before) if before.settings == settings && before.grants == grants => {
+                before.authorizer
+            }
+            before => grants.as_ref().map(|grants| {
+                self.build_authorizer(grants, settings, before.and_then(|it| it.authorizer))
+            }),
         };
         let mut cached = self.authorizers.lock();
         if TOKENS_CACHED_MAX <= cached.len() {
             cached.clear();
         }
-        let entry =
-            CachedAuthorizer { revision, settings, expires, authorizer: authorizer.clone() };
+        let entry = CachedAuthorizer { revision, settings, grants, authorizer: authorizer.clone() };
         cached.insert(Box::from(secret.as_str()), entry);
         authorizer.ok_or(TokenError::Unknown)
+    }
+
+    /// Returns `previous` if the permissions are unchanged. Cached DNS answers are tied to that
+    /// instance, and a new one would invalidate them.
+    fn build_authorizer(
+        &self,
+        grants: &TokenGrants,
+        settings: AclSettings,
+        previous: Option<Authorizer>,
+    ) -> Authorizer {
+        let authorizer = grants.build_authorizer(&RuleSettings {
+            datacenter: self.datacenter.clone(),
+            default: settings.default_policy,
+            enable_key_list_policy: settings.enable_key_list_policy,
+            missing_rules: self.missing_rules.clone(),
+        });
+        match previous {
+            Some(previous) => authorizer.reuse_previous_if_equal(&previous),
+            None => authorizer,
+        }
     }
 }
 

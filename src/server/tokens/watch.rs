@@ -29,7 +29,8 @@ pub(super) fn watch_token(
         return if local.may_adopt_acls { Some(Box::pin(agent_tokens)) } else { None };
     };
     let secret = SecretHash::from_secret(secret.as_str());
-    let register = |it: &CatalogTokenResolver| it.reader.register_waiter(vec![Topic::Acl]);
+    let register =
+        |it: &CatalogTokenResolver| it.reader.register_waiter(vec![Topic::Token(secret)]);
     let mut local_acls = register(local);
     let mut primary_acls = primary.map(register);
     // The servers send no updates for a token that is not cached.

@@ -12,11 +12,13 @@ use imbl::OrdMap;
 use lictor_base::model::check::redacted_first_line;
 use lictor_base::model::number::Revision;
 use lictor_base::model::report::recent_changes::Attribution;
+use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::TokenGrants;
 use crate::acl::auth_method::{AuthMethod, BindingRule};
 use crate::acl::stored::{AclIdentities, AclPolicy, AclRole, AclToken, SecretHash};
+use crate::catalog::multi_map::MultiMap;
 use crate::catalog::state::Catalog;
 
 #[derive(Clone, Debug, Default)]
@@ -25,18 +27,43 @@ pub(in crate::catalog) struct AclTables {
     pub(in crate::catalog) tokens: OrdMap<UuidText, Arc<AclToken>>,
     /// Maps the hash of a token's secret to its accessor ID.
     pub(in crate::catalog) secrets: OrdMap<SecretHash, UuidText>,
+    /// Maps each group to the accessor IDs of its tokens.
+    token_groups: MultiMap<TokenGroup, UuidText>,
     pub(in crate::catalog) policies: OrdMap<UuidText, Arc<AclPolicy>>,
     /// Maps case-folded policy names to IDs.
     pub(in crate::catalog) policy_names: OrdMap<String, UuidText>,
     pub(in crate::catalog) roles: OrdMap<UuidText, Arc<AclRole>>,
     /// Maps case-folded role names to IDs.
     pub(in crate::catalog) role_names: OrdMap<String, UuidText>,
+    /// Maps the ID of each policy to the IDs of the roles that link to it.
+    pub(in crate::catalog) roles_by_policy: MultiMap<UuidText, UuidText>,
     /// Auth methods by case-folded name.
     pub(in crate::catalog) methods: OrdMap<String, Arc<AuthMethod>>,
     pub(in crate::catalog) bindings: OrdMap<UuidText, Arc<BindingRule>>,
     /// A client agent's cache of token permissions fetched from the servers, by hash of the token's
     /// secret. Empty on servers.
     pub(in crate::catalog) cached_grants: OrdMap<SecretHash, Arc<TokenGrants>>,
+}
+
+/// A property by which tokens are indexed.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TokenGroup {
+    /// This variant comes first, so that the index begins with the token that expires next.
+    ExpiringAt(Now),
+    /// The tokens that link to this policy themselves, and not through a role.
+    Policy(UuidText),
+    Role(UuidText),
+    /// The tokens from logins with the auth method that has this lowercase name.
+    Method(Box<str>),
+}
+
+impl TokenGroup {
+    fn list(token: &AclToken) -> impl Iterator<Item = Self> {
+        let policies = token.policies.iter().cloned().map(Self::Policy);
+        let roles = token.roles.iter().cloned().map(Self::Role);
+        let method = token.method.as_ref().map(|name| Self::Method(name.to_lowercase().into()));
+        policies.chain(roles).chain(method).chain(token.expires.map(Self::ExpiringAt))
+    }
 }
 
 impl AclTables {
@@ -64,6 +91,17 @@ impl Catalog {
             built_in.into_iter().chain(self.acl.tokens.values().cloned()).collect();
         tokens.sort_by_key(|token| token.create_revision);
         tokens
+    }
+
+    /// Returns the tokens of a group, ordered by accessor ID.
+    pub fn acl_tokens_in(&self, group: TokenGroup) -> impl Iterator<Item = &Arc<AclToken>> {
+        self.acl.token_groups.get(group).filter_map(|accessor| self.acl.tokens.get(accessor))
+    }
+
+    /// Returns the accessor IDs of the expired tokens.
+    pub fn expired_acl_tokens(&self, now: Now) -> impl Iterator<Item = &UuidText> {
+        let entries = self.acl.token_groups.iter();
+        entries.take_while(move |(group, _)| **group <= TokenGroup::ExpiringAt(now)).map(|it| it.1)
     }
 
     #[must_use]
@@ -225,11 +263,17 @@ impl Catalog {
         let hash = SecretHash::from_secret(token.secret.as_str());
         self.acl.secrets.insert(hash, token.accessor.clone());
         self.acl.tokens.insert(token.accessor.clone(), Arc::clone(token));
+        for group in TokenGroup::list(token) {
+            self.acl.token_groups.insert(group, token.accessor.clone());
+        }
     }
 
     pub(in crate::catalog) fn remove_acl_token(&mut self, accessor: &UuidText) {
         if let Some(token) = self.acl.tokens.remove(accessor) {
             self.acl.secrets.remove(&SecretHash::from_secret(token.secret.as_str()));
+            for group in TokenGroup::list(&token) {
+                self.acl.token_groups.remove(group, accessor.clone());
+            }
         }
     }
 
@@ -249,11 +293,17 @@ impl Catalog {
         self.remove_acl_role(&role.id);
         self.acl.role_names.insert(role.name.to_lowercase(), role.id.clone());
         self.acl.roles.insert(role.id.clone(), Arc::clone(role));
+        for policy in &role.policies {
+            self.acl.roles_by_policy.insert(policy.clone(), role.id.clone());
+        }
     }
 
     pub(in crate::catalog) fn remove_acl_role(&mut self, id: &UuidText) {
         if let Some(role) = self.acl.roles.remove(id) {
             self.acl.role_names.remove(&role.name.to_lowercase());
+            for policy in &role.policies {
+                self.acl.roles_by_policy.remove(policy.clone(), id.clone());
+            }
         }
     }
 
@@ -263,6 +313,17 @@ impl Catalog {
 
     pub(in crate::catalog) fn put_binding_rule(&mut self, rule: &Arc<BindingRule>) {
         self.acl.bindings.insert(rule.id.clone(), Arc::clone(rule));
+    }
+
+    pub(in crate::catalog) fn check_acl_link_indexes(&self, violations: &mut Vec<String>) {
+        let mut rebuilt = Self::default();
+        self.acl.tokens.values().for_each(|token| rebuilt.put_acl_token(token));
+        self.acl.roles.values().for_each(|role| rebuilt.put_acl_role(role));
+        if rebuilt.acl.token_groups != self.acl.token_groups
+            || rebuilt.acl.roles_by_policy != self.acl.roles_by_policy
+        {
+            violations.push("the indexes of ACL links are out of date".to_owned());
+        }
     }
 
     pub(in crate::catalog) fn check_acl_invariants(&self, violations: &mut Vec<String>) {
@@ -275,6 +336,8 @@ impl Catalog {
             role_names,
             methods,
             bindings,
+            token_groups: _,
+            roles_by_policy: _,
             cached_grants: _,
         } = &self.acl;
         let has_policies = |ids: &[UuidText]| ids.iter().all(|id| self.acl_policy(id).is_some());

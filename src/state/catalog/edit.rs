@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use lictor_base::model::check::Check;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::{Priority, Revision};
@@ -105,6 +106,7 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         let before = entry.checks.insert(check.id.clone(), Arc::clone(check));
         entry.record_change(revision);
+        self.reindex_check(before.as_deref(), Some(check));
         let is_only_output = self.tables.checks <= revision
             && before.as_ref().is_some_and(|before| differs_only_in_output(before, check));
         let edit = Edit { revision, is_only_output };
@@ -130,8 +132,29 @@ impl Catalog {
         let entry = Arc::make_mut(entry);
         let Some(check) = entry.checks.remove(id) else { return };
         entry.record_change(revision);
+        self.reindex_check(Some(&check), None);
         let edit = Edit { revision, is_only_output: false };
         self.edit_list_containing_check(&check, edit, |checks| remove_check_by_id(checks, id));
+    }
+
+    pub(in crate::catalog) fn reindex_check(
+        &mut self,
+        before: Option<&Check>,
+        after: Option<&Check>,
+    ) {
+        let Some(Check { node, id, .. }) = after.or(before) else { return };
+        let is_failing = |check: &Check| check.status_str() != HealthStatus::Passing.as_str();
+        match (before.is_some_and(is_failing), after.is_some_and(is_failing)) {
+            (true, false) => self.failing_checks.remove(node.clone(), id.clone()),
+            (false, true) => self.failing_checks.insert(node.clone(), id.clone()),
+            (true, true) | (false, false) => {}
+        }
+        if let Some(name) = before.and_then(Check::session_name) {
+            self.session_checks.remove((node.clone(), name.to_owned()), id.clone());
+        }
+        if let Some(name) = after.and_then(Check::session_name) {
+            self.session_checks.insert((node.clone(), name.to_owned()), id.clone());
+        }
     }
 
     /// Calls `change` on the list that holds `check`: the checks of its service instance or, for a
@@ -187,7 +210,9 @@ impl Catalog {
         let key = (node.clone(), id.clone());
         if let Some(instance) = service_entry.instances.get_mut(&key) {
             service_entry.digest.remove_instance(instance);
+            service_entry.impaired_instances -= usize::from(instance.is_impaired());
             change(Arc::make_mut(instance));
+            service_entry.impaired_instances += usize::from(instance.is_impaired());
             service_entry.digest.add_instance(instance);
         }
         if edit.is_only_output && service_entry.revision <= edit.revision {
@@ -239,6 +264,7 @@ pub(in crate::catalog) fn put_instance(
         let entry = ServiceEntry {
             name: name.clone(),
             prioritized_instances: usize::from(has_priority(&instance)),
+            impaired_instances: usize::from(instance.is_impaired()),
             instances: OrdMap::unit(key, instance),
             revision,
             changes: ChangeLog::default(),
@@ -251,6 +277,7 @@ pub(in crate::catalog) fn put_instance(
     entry.take_instance(&key);
     entry.digest.add_instance(&instance);
     entry.prioritized_instances += usize::from(has_priority(&instance));
+    entry.impaired_instances += usize::from(instance.is_impaired());
     entry.instances.insert(key.clone(), instance);
     // The service name takes the letter case of the most recently registered instance.
     entry.name = name;
@@ -277,6 +304,7 @@ impl ServiceEntry {
         if let Some(removed) = self.instances.remove(key) {
             self.digest.remove_instance(&removed);
             self.prioritized_instances -= usize::from(has_priority(&removed));
+            self.impaired_instances -= usize::from(removed.is_impaired());
         }
     }
 }

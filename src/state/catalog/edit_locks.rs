@@ -15,6 +15,7 @@ impl Catalog {
     /// each session has locked.
     pub(in crate::catalog) fn put_kv_pair(&mut self, pair: &Arc<KvPair>) -> Option<Arc<KvPair>> {
         let before = self.kv.insert(pair.key.clone(), Arc::clone(pair));
+        self.record_change_in_folders(&pair.key, pair.modify_revision);
         self.remove_from_session_locks(before.as_deref());
         if let Some(session) = pair.session {
             self.session_keys.entry(session).or_default().insert(pair.key.clone());

@@ -17,6 +17,9 @@ impl Catalog {
     pub fn find_violations(&self) -> Vec<String> {
         let mut violations = self.find_violations_after_load();
         self.check_service_invariants(&mut violations);
+        self.check_check_indexes(&mut violations);
+        self.check_acl_link_indexes(&mut violations);
+        self.check_folder_invariants(&mut violations);
         violations
     }
 
@@ -83,6 +86,18 @@ impl Catalog {
         }
     }
 
+    fn check_check_indexes(&self, violations: &mut Vec<String>) {
+        let mut rebuilt = Self::default();
+        for check in self.nodes().flat_map(|entry| entry.checks.values()) {
+            rebuilt.reindex_check(None, Some(check));
+        }
+        if rebuilt.failing_checks != self.failing_checks
+            || rebuilt.session_checks != self.session_checks
+        {
+            violations.push("the indexes of checks are out of date".to_owned());
+        }
+    }
+
     fn check_service_invariants(&self, violations: &mut Vec<String>) {
         for (name, entry) in &self.nodes {
             for id in entry.services.keys() {
@@ -106,6 +121,10 @@ impl Catalog {
             let prioritized = priorities.filter(|it| *it != Priority::default()).count();
             if prioritized != service_entry.prioritized_instances {
                 violations.push(format!("service {service_name} miscounts its priorities"));
+            }
+            let impaired = service_entry.instances.values().filter(|it| it.is_impaired());
+            if impaired.count() != service_entry.impaired_instances {
+                violations.push(format!("service {service_name} miscounts its failures"));
             }
             for ((node, id), instance) in &service_entry.instances {
                 let Some(entry) = self.nodes.get(node) else {

@@ -5,14 +5,18 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ipnet::IpNet;
+use lictor_base::model::check::Check;
 use lictor_base::model::cluster::autopilot::AutopilotConfig;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::name::{KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::{Session, SessionId};
 
 use crate::catalog::reply::Topic;
-use crate::catalog::state::{Catalog, Instance, NodeEntry, NodeTable, ServiceEntry, StagedRestore};
+use crate::catalog::state::{
+    Catalog, Instance, NodeEntry, NodeTable, ServiceEntry, SessionTable, StagedRestore,
+};
 
 impl Catalog {
     /// Returns the table of nodes, which can be compared with a later version without keeping the
@@ -72,6 +76,7 @@ impl Catalog {
             Topic::Key(_)
             | Topic::NodeCoordinates(_)
             | Topic::Session(_)
+            | Topic::Token(_)
             | Topic::PreparedQuery(_)
             | Topic::Restore => 1,
         };
@@ -150,6 +155,26 @@ impl Catalog {
         } else {
             revision.max(self.tables.checks)
         }
+    }
+
+    /// Returns the checks that have `status`, or else all checks, ordered by node and ID. Only a
+    /// search for passing checks visits the others.
+    pub fn checks_with_status<'a>(
+        &'a self,
+        status: Option<&'a str>,
+    ) -> Box<dyn Iterator<Item = (&'a Arc<NodeEntry>, &'a Arc<Check>)> + 'a> {
+        let has_status =
+            move |(_, check): &(_, &Arc<Check>)| status.is_none_or(|it| it == check.status_str());
+        if status.is_none_or(|it| it == HealthStatus::Passing.as_str()) {
+            let all =
+                self.nodes().flat_map(|entry| entry.checks.values().map(move |it| (entry, it)));
+            return Box::new(all.filter(has_status));
+        }
+        let failing = self.failing_checks.iter().filter_map(|(node, id)| {
+            let entry = self.nodes.get(node)?;
+            Some((entry, entry.checks.get(id)?))
+        });
+        Box::new(failing.filter(has_status))
     }
 
     #[must_use]
@@ -250,9 +275,7 @@ impl Catalog {
     #[must_use]
     pub fn kv_prefix_revision(&self, prefix: impl AsRef<[u8]>) -> Revision {
         let prefix = prefix.as_ref();
-        let set = || self.kv_pairs_with_prefix(prefix).map(|entry| entry.modify_revision).max();
-        let deleted = || self.tombstones_with_prefix(prefix).map(|(_, revision)| *revision).max();
-        let latest = if prefix.is_empty() { None } else { set().max(deleted()) };
+        let latest = if prefix.is_empty() { None } else { self.find_last_key_change(prefix) };
         let revision = latest.map(|latest| latest.max(self.tables.tombstones_reaped));
         revision.unwrap_or(self.tables.kv).max(Revision(1))
     }
@@ -282,6 +305,12 @@ impl Catalog {
     #[must_use]
     pub fn session(&self, id: SessionId) -> Option<&Arc<Session>> {
         self.sessions.get(&id)
+    }
+
+    /// Like [`Self::node_table`], for the sessions.
+    #[must_use]
+    pub fn session_table(&self) -> &SessionTable {
+        &self.sessions
     }
 
     /// Returns all sessions, ordered by ID.

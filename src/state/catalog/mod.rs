@@ -76,7 +76,7 @@ pub mod history;
 
 mod level;
 
-mod acl;
+pub mod acl;
 
 pub mod revocation;
 
@@ -84,6 +84,10 @@ pub mod diff;
 mod edit;
 
 mod edit_locks;
+
+pub mod folders;
+
+pub mod multi_map;
 
 mod intern;
 

@@ -19,6 +19,7 @@ use lictor_base::model::zone_update::UpdateOutcome;
 use serde::{Deserialize, Serialize};
 
 use crate::acl::Authorizer;
+use crate::acl::stored::SecretHash;
 use crate::catalog::operation::{TxnFailure, TxnOutcome};
 use crate::catalog::row::RowKey;
 
@@ -254,6 +255,8 @@ pub enum Topic {
     PreparedQuery(PreparedQueryId),
     /// Any token, policy, role, auth method or binding rule was created, updated or deleted.
     Acl,
+    /// The token with this secret was created or deleted, or its permissions may have changed.
+    Token(SecretHash),
     /// The records of any dynamic zone changed.
     Zones,
     /// The cluster CA, a join token, a machine or a revoked key changed.

@@ -150,16 +150,22 @@ impl<'p> HealthEvaluator<'p> {
         health
     }
 
-    /// Returns the health of every service, including those that have only `lost` instances.
+    /// Returns the health of every service, including those that have only `lost` instances. Without
+    /// `is_visible`, all instances count, and those of a healthy service are not visited.
+    #[must_use]
     pub fn evaluate_all<'a>(
         &self,
         view: &'a View,
         lost: &'a LostInstances,
-        is_visible: impl Fn(&Instance) -> bool,
+        is_visible: Option<&dyn Fn(&Instance) -> bool>,
     ) -> Vec<ServiceHealth<'a>> {
         let services = view.services().map(|entry| {
             let instances = entry.instances.values().map(AsRef::as_ref);
-            let mut health = self.evaluate(entry, instances.filter(|it| is_visible(it)));
+            let mut health = match is_visible {
+                Some(is_visible) => self.evaluate(entry, instances.filter(|it| is_visible(it))),
+                None if entry.impaired_instances > 0 => self.evaluate(entry, instances),
+                None => ServiceHealth::all_passing(entry.name.as_str(), entry.instances.len()),
+            };
             lost.add_to(entry.name.folded(), &mut health);
             health
         });
@@ -191,6 +197,10 @@ impl Instance {
         let has_tagged_ip =
             |key| self.tagged_address(key).is_some_and(|it| it.parse::<IpAddr>().is_ok());
         self.address().is_usable() || ["lan_ipv4", "lan_ipv6"].into_iter().any(has_tagged_ip)
+    }
+
+    pub(in crate::catalog) fn is_impaired(&self) -> bool {
+        self.status() != HealthStatus::Passing || !self.has_usable_address()
     }
 
     /// Falls back to the node's tagged address if the instance uses the node's address.

@@ -29,6 +29,7 @@ use crate::catalog::coordinates::NodeCoordinates;
 use crate::catalog::delta::ChangeLog;
 use crate::catalog::digest::LazyDigest;
 use crate::catalog::failover::FailoverRecords;
+use crate::catalog::multi_map::MultiMap;
 use crate::catalog::new_output::OutputChanges;
 use crate::catalog::pki::Pki;
 use crate::catalog::prepared::CompiledQuery;
@@ -48,13 +49,19 @@ pub struct Catalog {
     pub(in crate::catalog) node_addresses: OrdSet<(IpAddr, NodeName)>,
     /// Index of the instances that have their own address, for reverse DNS lookups.
     pub(in crate::catalog) service_addresses: OrdSet<(IpAddr, ServiceName, NodeName, ServiceId)>,
+    /// Index of the checks with any status other than `passing`, by node.
+    pub(in crate::catalog) failing_checks: MultiMap<NodeName, CheckId>,
+    /// Index of the session checks, by their node and the name of their sessions.
+    pub(in crate::catalog) session_checks: MultiMap<(NodeName, String), CheckId>,
     /// Network coordinates by node.
     pub(in crate::catalog) coordinates: OrdMap<NodeName, Arc<NodeCoordinates>>,
     pub(in crate::catalog) kv: OrdMap<KvKey, Arc<KvPair>>,
     /// The revision at which each deleted key was removed. Keeps blocking-query indexes from
     /// decreasing.
     pub(in crate::catalog) tombstones: OrdMap<KvKey, Revision>,
-    pub(in crate::catalog) sessions: OrdMap<SessionId, Arc<Session>>,
+    /// The revision of the last change in [some folders](crate::catalog::folders) of keys.
+    pub(in crate::catalog) folder_revisions: OrdMap<KvKey, Revision>,
+    pub(in crate::catalog) sessions: SessionTable,
     /// Index of sessions by node.
     pub(in crate::catalog) node_sessions: OrdSet<(NodeName, SessionId)>,
     /// Index of sessions by the checks that they depend on.
@@ -100,6 +107,8 @@ pub struct Catalog {
 }
 
 pub type NodeTable = OrdMap<NodeName, Arc<NodeEntry>>;
+
+pub type SessionTable = OrdMap<SessionId, Arc<Session>>;
 
 pub(in crate::catalog) type ServiceIndex = OrdMap<ServiceName, Arc<ServiceEntry>>;
 
@@ -226,6 +235,9 @@ pub struct ServiceEntry {
     /// The number of instances whose priority is not the default. If it is 0, a DNS answer for a
     /// large service need not visit every instance.
     pub prioritized_instances: usize,
+    /// The number of instances that have a failing check or no usable address. If it is 0, a report
+    /// of the service's health need not visit any instance.
+    pub(in crate::catalog) impaired_instances: usize,
     pub(in crate::catalog) changes: ChangeLog,
     pub(in crate::catalog) output_changes: OutputChanges,
     pub(in crate::catalog) digest: LazyDigest,

@@ -16,6 +16,7 @@ use lictor_base::util::terminal::quote_for_shell;
 use lictor_config::DownPolicy;
 use lictor_state::acl::stored::{ANONYMOUS_SECRET, AclIdentities, AclToken, SecretHash};
 use lictor_state::acl::{PolicyTemplate, TokenError};
+use lictor_state::catalog::acl::TokenGroup;
 use lictor_state::catalog::command::{AclBootstrap, AclDelete};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, Rejection, View};
@@ -80,13 +81,21 @@ pub(super) async fn list_tokens(api: Api, call: SharedCall) -> Result<Response, 
         let role = call.params.non_empty_value("role");
         let service = call.params.non_empty_value("servicename");
         let method = call.params.non_empty_value("authmethod").filter(|method| !method.is_empty());
-        let mut tokens = view.acl_tokens();
+        let parse = |id| UuidText::new(id).ok();
+        let group = (policy.and_then(parse).map(TokenGroup::Policy))
+            .or_else(|| role.and_then(parse).map(TokenGroup::Role))
+            .or_else(|| method.map(|name| TokenGroup::Method(name.to_lowercase().into())));
+        let mut tokens = match group {
+            Some(group) => view.acl_tokens_in(group).cloned().collect(),
+            None => view.acl_tokens(),
+        };
         tokens.retain(|token| {
             policy.is_none_or(|policy| has(&token.policies, policy))
                 && role.is_none_or(|role| has(&token.roles, role))
                 && service.is_none_or(|service| is_for_service(&token.identities, service))
                 && method.is_none_or(|method| was_issued_by_auth_method(token, method))
         });
+        tokens.sort_by_key(|token| token.create_revision);
         let visibility = secret_visibility_for_caller(&call);
         let items: Vec<_> =
             tokens.iter().map(|token| TokenJson::new(view, token, visibility)).collect();

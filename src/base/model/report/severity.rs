@@ -235,6 +235,12 @@ impl<'a> ServiceHealth<'a> {
         Self { name, is_failing_open, ..Self::default() }
     }
 
+    #[must_use]
+    pub fn all_passing(name: &'a str, count: usize) -> Self {
+        let states = InstanceStates { passing: count, ..InstanceStates::default() };
+        Self { name, in_dns: count, states, ..Self::default() }
+    }
+
     /// Adds an instance, given its own and its node's failing checks.
     pub fn add_instance(
         &mut self,

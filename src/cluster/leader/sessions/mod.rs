@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use lictor_base::model::number::Revision;
 use lictor_base::model::session::SessionId;
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::SessionDestroy;
+use lictor_state::catalog::diff::diff_maps;
+use lictor_state::catalog::state::SessionTable;
 use lictor_state::catalog::{Command, View};
 
 /// The leader's session expiry timers. Each leadership term starts with fresh timers.
@@ -21,9 +22,8 @@ pub struct SessionTimers {
     timers: BTreeMap<SessionId, SessionTimer>,
     /// The session timers, ordered by deadline.
     deadlines: BTreeSet<(Now, SessionId)>,
-    /// The revision of the catalog's session table when the timers were last synchronized with it,
-    /// or `None` if they never were.
-    synced_revision: Option<Revision>,
+    /// The sessions with which the timers were last synchronized.
+    synced: SessionTable,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -47,10 +47,7 @@ impl SessionTimers {
         view: &View,
         renewed: impl IntoIterator<Item = SessionId>,
     ) -> Vec<Command> {
-        if self.synced_revision != Some(view.table_revisions().sessions) {
-            self.synced_revision = Some(view.table_revisions().sessions);
-            self.sync_with_view(now, view);
-        }
+        self.sync_with_view(now, view);
         for id in renewed {
             if let Some(lifetime) = self.timers.get(&id).map(|timer| timer.lifetime) {
                 self.set_timer(id, SessionTimer { lifetime, expires_at: now.after(lifetime) });
@@ -81,22 +78,19 @@ impl SessionTimers {
 
     /// Starts timers for new sessions, and removes the timers of destroyed sessions.
     fn sync_with_view(&mut self, now: Now, view: &View) {
-        let due = &mut self.deadlines;
-        self.timers.retain(|id, timer| {
-            let exists = view.session(*id).is_some();
-            if !exists {
-                due.remove(&(timer.expires_at, *id));
-            }
-            exists
-        });
-        for session in view.sessions() {
-            let Some(ttl) = session.ttl() else { continue };
-            if !self.timers.contains_key(&session.id) {
-                let lifetime = ttl * TTL_FACTOR;
-                self.set_timer(
-                    session.id,
-                    SessionTimer { lifetime, expires_at: now.after(lifetime) },
-                );
+        let before = std::mem::replace(&mut self.synced, view.session_table().clone());
+        for (&id, _, session) in diff_maps(&before, view.session_table()) {
+            match session.and_then(|session| session.ttl()) {
+                Some(_) if self.timers.contains_key(&id) => {}
+                Some(ttl) => {
+                    let lifetime = ttl * TTL_FACTOR;
+                    self.set_timer(id, SessionTimer { lifetime, expires_at: now.after(lifetime) });
+                }
+                None => {
+                    if let Some(timer) = self.timers.remove(&id) {
+                        self.deadlines.remove(&(timer.expires_at, id));
+                    }
+                }
             }
         }
     }

@@ -89,7 +89,7 @@ impl CachedCatalog {
             None => self.nodes.acl.cached_grants.remove(&secret),
         };
         self.nodes.tables.acl = self.revision();
-        Changes { topics: [Topic::Acl].into(), ..Changes::default() }
+        Changes { topics: [Topic::Acl, Topic::Token(secret)].into(), ..Changes::default() }
     }
 
     fn revision(&self) -> Revision {

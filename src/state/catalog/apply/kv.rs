@@ -105,7 +105,7 @@ pub(super) fn remove_key(
     changes: &mut Changes,
 ) {
     changes.replaced_keys.push((key.clone(), catalog.remove_kv_pair(key)));
-    catalog.tombstones.insert(key.clone(), revision);
+    catalog.put_tombstone(key, revision);
     changes.rows.insert(RowKey::Tombstone(key.clone()));
     record_key_change(catalog, revision, key, changes);
     changes.topics.insert(Topic::Key(key.clone()));
@@ -196,7 +196,7 @@ pub(super) fn delete_tree(
         catalog.tombstones.remove(key);
     }
     if let Ok(key) = KvKey::new(prefix) {
-        catalog.tombstones.insert(key.clone(), revision);
+        catalog.put_tombstone(&key, revision);
         changes.rows.insert(RowKey::Tombstone(key));
     }
     catalog.tables.kv = revision;
@@ -239,6 +239,7 @@ pub(super) fn reap_tombstones(
         catalog.tombstones.remove(&key);
         changes.rows.insert(RowKey::Tombstone(key));
     }
+    catalog.forget_empty_folders();
     Reply::Done(revision)
 }
 

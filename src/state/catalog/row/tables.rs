@@ -248,7 +248,7 @@ tables! {
         label: Some("deleted keys"),
         keys: catalog.tombstones.keys().cloned().map(RowKey::Tombstone),
         value: TombstoneRow { name: key.clone(), revision: *catalog.tombstones.get(key)? },
-        load: |TombstoneRow { name, revision }| catalog.tombstones.insert(name, revision),
+        load: |TombstoneRow { name, revision }| catalog.put_tombstone(&name, revision),
     }
     Session(id: SessionId) {
         prefix: b'X',

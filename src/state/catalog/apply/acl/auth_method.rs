@@ -6,6 +6,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::auth_method::{AuthMethod, BindingRule};
+use crate::catalog::acl::TokenGroup;
 use crate::catalog::apply::acl::{delete_token, put_token, record_acl_change};
 use crate::catalog::command::AclLogin;
 use crate::catalog::reply::{Changes, Rejection, Reply};
@@ -44,8 +45,7 @@ pub(in crate::catalog::apply) fn delete_method(
     for id in rules.map(|rule| rule.id.clone()).collect::<Vec<_>>() {
         delete_rule(catalog, revision, &id, changes);
     }
-    let tokens = catalog.acl.tokens.values();
-    let tokens = tokens.filter(|token| token.method.as_deref().is_some_and(is_this_method));
+    let tokens = catalog.acl_tokens_in(TokenGroup::Method(name.into()));
     for accessor in tokens.map(|token| token.accessor.clone()).collect::<Vec<_>>() {
         delete_token(catalog, revision, &accessor, changes);
     }

@@ -8,6 +8,7 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::stored::{AclPolicy, AclRole, AclToken, SecretHash};
+use crate::catalog::acl::TokenGroup;
 use crate::catalog::command::{AclBootstrap, AclRevocationsRecord};
 use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::revocation::{RemovalCause, TokenRemoval};
@@ -31,6 +32,7 @@ pub(super) fn put_token(
     }
     let before = catalog.acl.tokens.get(&token.accessor);
     let create_revision = before.map_or(revision, |before| before.create_revision);
+    changes.topics.extend(before.map(topic_of).into_iter().chain([Topic::Token(secret)]));
     let mut token = AclToken { create_revision, modify_revision: revision, ..token.clone() };
     // Linked policies and roles may have been deleted since the client sent its request.
     token.policies.retain(|id| catalog.acl_policy(id).is_some());
@@ -72,6 +74,7 @@ pub(super) fn delete_token(
         return Reply::Done(revision);
     };
     catalog.remove_acl_token(accessor);
+    changes.topics.insert(topic_of(&token));
     record_acl_change(catalog, revision, RowKey::AclToken(accessor.clone()), changes);
     // A restore cannot make an expired token valid.
     if catalog.tables.records_revocations && !token.is_expired(catalog.tables.clock) {
@@ -113,6 +116,10 @@ pub(super) fn put_policy(
     let create_revision = before.map_or(revision, |before| before.create_revision);
     let policy = AclPolicy { create_revision, modify_revision: revision, ..policy.clone() };
     catalog.put_acl_policy(&Arc::new(policy.clone()));
+    let roles = catalog.acl.roles_by_policy.get(policy.id.clone()).cloned().map(TokenGroup::Role);
+    for group in roles.chain([TokenGroup::Policy(policy.id.clone())]) {
+        changes.topics.extend(catalog.acl_tokens_in(group).map(topic_of));
+    }
     record_acl_change(catalog, revision, RowKey::AclPolicy(policy.id), changes);
     Reply::Done(revision)
 }
@@ -129,12 +136,12 @@ pub(super) fn delete_policy(
     }
     catalog.remove_acl_policy(id);
     record_acl_change(catalog, revision, RowKey::AclPolicy(id.clone()), changes);
-    let roles = catalog.acl.roles.values().filter(|role| role.policies.contains(id));
+    let roles = catalog.acl.roles_by_policy.get(id.clone()).filter_map(|id| catalog.acl_role(id));
     for mut role in roles.map(|role| AclRole::clone(role)).collect::<Vec<_>>() {
         role.policies.retain(|policy| policy != id);
         put_role(catalog, revision, &role, changes);
     }
-    remove_link_from_tokens(catalog, revision, |token| &mut token.policies, id, changes);
+    unlink_tokens(catalog, revision, TokenGroup::Policy(id.clone()), changes);
     Reply::Done(revision)
 }
 
@@ -153,6 +160,7 @@ pub(super) fn put_role(
     let mut role = AclRole { create_revision, modify_revision: revision, ..role.clone() };
     role.policies.retain(|id| catalog.acl_policy(id).is_some());
     catalog.put_acl_role(&Arc::new(role.clone()));
+    changes.topics.extend(catalog.acl_tokens_in(TokenGroup::Role(role.id.clone())).map(topic_of));
     record_acl_change(catalog, revision, RowKey::AclRole(role.id), changes);
     Reply::Done(revision)
 }
@@ -167,28 +175,25 @@ pub(super) fn delete_role(
     if catalog.acl.roles.contains_key(id) {
         catalog.remove_acl_role(id);
         record_acl_change(catalog, revision, RowKey::AclRole(id.clone()), changes);
-        remove_link_from_tokens(catalog, revision, |token| &mut token.roles, id, changes);
+        unlink_tokens(catalog, revision, TokenGroup::Role(id.clone()), changes);
     }
     Reply::Done(revision)
 }
 
-/// Removes the policy or role `id` from every token that links to it. `list` returns either a
-/// token's policy IDs or its role IDs.
-fn remove_link_from_tokens(
+/// Stores the tokens of a deleted policy or role again, which drops their links to it.
+fn unlink_tokens(
     catalog: &mut Catalog,
     revision: Revision,
-    list: fn(&mut AclToken) -> &mut Vec<UuidText>,
-    id: &UuidText,
+    group: TokenGroup,
     changes: &mut Changes,
 ) {
-    let tokens: Vec<AclToken> = catalog.acl.tokens.values().map(|t| AclToken::clone(t)).collect();
-    for mut token in tokens {
-        let ids = list(&mut token);
-        if ids.contains(id) {
-            ids.retain(|other| other != id);
-            put_token(catalog, revision, &token, changes);
-        }
+    for token in catalog.acl_tokens_in(group).cloned().collect::<Vec<_>>() {
+        put_token(catalog, revision, &token, changes);
     }
+}
+
+fn topic_of(token: &Arc<AclToken>) -> Topic {
+    Topic::Token(SecretHash::from_secret(token.secret.as_str()))
 }
 
 fn record_acl_change(

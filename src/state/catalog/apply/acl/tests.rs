@@ -1,13 +1,15 @@
-//! Tests auth methods and binding rules.
+//! Tests the commands for ACLs.
 
 use lictor_base::model::number::Revision;
 use lictor_base::model::time::Now;
+use serde_json::json;
 
 use crate::acl::auth_method::BindingKind;
-use crate::acl::stored::AclPolicy;
+use crate::acl::stored::{AclPolicy, AclToken, SecretHash};
 use crate::catalog::apply::apply;
-use crate::catalog::command::{AclLogin, AuthMethodDelete, Command};
+use crate::catalog::command::{AclDelete, AclLogin, AuthMethodDelete, Command};
 use crate::catalog::fixture::acl::{auth_method, binding_rule, numbered_uuid, token};
+use crate::catalog::reply::Topic;
 use crate::catalog::{Catalog, Rejection, Reply};
 
 #[test]
@@ -71,5 +73,42 @@ fn stored_policy_takes_precedence_over_the_read_only_policy() {
         assert!(catalog.unstored_read_only_policy().is_some());
         apply(&mut catalog, Revision(1), Now(0), &command);
         assert_eq!(catalog.unstored_read_only_policy(), None);
+    }
+}
+
+#[test]
+fn change_wakes_only_the_tokens_that_it_concerns() {
+    let mut catalog = Catalog::default();
+    let [policy_id, role_id] = [10, 11].map(numbered_uuid);
+    let read_only = AclPolicy::clone(&AclPolicy::global_read_only());
+    let policy = AclPolicy { id: policy_id.clone(), name: "p".to_owned(), ..read_only };
+    let role = json!({ "id": role_id, "name": "r", "policies": [policy_id] });
+    let role = Command::AclRoleSet(serde_json::from_value(role).unwrap());
+    let tokens = [
+        AclToken { policies: vec![policy_id.clone()], ..token(0, 0, None) },
+        AclToken { roles: vec![role_id.clone()], ..token(1, 1, None) },
+        token(2, 2, None),
+    ];
+    let set_token = |number: usize| Command::AclTokenSet(Box::new(tokens[number].clone()));
+    let set_policy = Command::AclPolicySet(Box::new(policy));
+    for (command, expected) in [
+        (set_policy.clone(), [false, false, false]),
+        (role.clone(), [false, false, false]),
+        (set_token(0), [true, false, false]),
+        (set_token(1), [false, true, false]),
+        (set_token(2), [false, false, true]),
+        (role, [false, true, false]),
+        (set_policy, [true, true, false]),
+        (Command::AclPolicyDelete(AclDelete { id: policy_id }), [true, true, false]),
+        (Command::AclRoleDelete(AclDelete { id: role_id }), [false, true, false]),
+        (Command::AclTokenDelete(AclDelete { id: numbered_uuid(2) }), [false, false, true]),
+    ] {
+        let revision = Revision(catalog.table_revisions().applied.0 + 1);
+        let (_, changes) = apply(&mut catalog, revision, Now(0), &command);
+        let is_woken = |token: &AclToken| {
+            changes.topics.contains(&Topic::Token(SecretHash::from_secret(token.secret.as_str())))
+        };
+        assert_eq!(tokens.each_ref().map(is_woken), expected, "{command:?}");
+        assert_eq!(catalog.find_violations(), Vec::<String>::new());
     }
 }

@@ -48,8 +48,8 @@ pub(super) fn mark_critical(
 
 fn find_session_checks(catalog: &Catalog, session: &Session) -> Vec<Arc<Check>> {
     let Some(entry) = catalog.nodes.get(&session.node) else { return Vec::new() };
-    let name = Some(session.name.as_str());
-    entry.checks.values().filter(|check| check.session_name() == name).cloned().collect()
+    let ids = catalog.session_checks.get((session.node.clone(), session.name.clone()));
+    ids.filter_map(|id| entry.checks.get(id)).cloned().collect()
 }
 
 fn store_result(

@@ -128,7 +128,7 @@ impl RecordLoader {
                 // exists.
                 let key = field(record, "Key")?;
                 if !catalog.kv.contains_key(&key) {
-                    catalog.tombstones.insert(key, field(record, "ModifyIndex")?);
+                    catalog.put_tombstone(&key, field(record, "ModifyIndex")?);
                 }
                 fields_read(&["Key", "ModifyIndex"])
             }
