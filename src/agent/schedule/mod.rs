@@ -104,7 +104,7 @@ impl<S: SlotSource> CheckSchedule<S> {
     pub(crate) fn insert(&mut self, id: &CheckId, interval: Duration, queue: QueueId<S>, now: Now) {
         self.remove(id);
         let interval = interval.max(Duration::from_millis(CHECK_INTERVAL_MIN_MS));
-        let phase = now.after(self.offset_within_interval(id, interval));
+        let phase = self.choose_phase(id, interval, now);
         self.queue_mut(queue).due.insert((now, id.clone()));
         self.entries.insert(
             id.clone(),
@@ -243,15 +243,17 @@ impl<S: SlotSource> CheckSchedule<S> {
         }
     }
 
-    /// Returns the offset of the check's runs within its interval. It is a hash of the check ID, so
-    /// that checks with the same interval do not all run at once.
-    fn offset_within_interval(&self, id: &CheckId, interval: Duration) -> Duration {
+    /// Returns the time of the check's first regular run, within one interval from `now`. It follows
+    /// from a hash of the check ID, so that checks with the same interval do not all run at once.
+    fn choose_phase(&self, id: &CheckId, interval: Duration, now: Now) -> Now {
         // FNV plus a mixing step is not cryptographic, but gives the same result on every host and
         // in every build.
         let mut hash = FnvHasher(0xcbf2_9ce4_8422_2325 ^ self.seed);
         hash.write(id.folded().as_bytes());
         let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1);
-        Duration::from_millis(fastrand::Rng::with_seed(hash.finish()).u64(..interval_ms))
+        let tick_ms = if interval_ms >= TICKS_MIN * TICK_MS { TICK_MS } else { 1 };
+        let tick = fastrand::Rng::with_seed(hash.finish()).u64(..interval_ms / tick_ms);
+        Now((now.0 + 1).next_multiple_of(tick_ms).saturating_add(tick * tick_ms))
     }
 }
 
@@ -277,6 +279,12 @@ impl Hasher for FnvHasher {
         self.0
     }
 }
+
+/// Regular runs start at multiples of this time, because waking the agent costs about as much as a run.
+const TICK_MS: u64 = 250;
+
+/// A check with fewer ticks in its interval may start at any time.
+const TICKS_MIN: u64 = 4;
 
 #[cfg(test)]
 mod tests;

@@ -44,11 +44,12 @@ fn checks_are_spread_over_their_interval() {
             );
         }
         assert_eq!(run_until(&mut schedule, Now(1)).len(), 1000, "each runs at once");
-        let starts = run_until(&mut schedule, Now(60_000));
+        let starts = run_until(&mut schedule, Now(60_001));
         assert_eq!(starts.len(), 2000, "each twice in two intervals");
+        assert!(starts.iter().all(|(now, _)| now.0 % 250 == 0), "runs share their wake-ups");
         let mut bins = BTreeMap::<u64, u64>::new();
         for (now, _) in &starts {
-            *bins.entry(now.0 / 1000).or_default() += 1;
+            *bins.entry((now.0 - 1) / 1000).or_default() += 1;
         }
         // On average, 33 checks start per second.
         let fullest = bins.values().max().unwrap();
