@@ -173,7 +173,10 @@ impl Agent {
         tasks.spawn(in_current_sim_process(supervise_sync(syncer, stop.clone())));
         let mut component = TaskSupervisor::new("checks", &stop);
         tasks.spawn(in_current_sim_process(async move {
-            while component.run_and_back_off_on_panic(task.run(&mut receiver, &stop)).await {}
+            while component
+                .run_and_back_off_on_panic(Box::pin(task.run(&mut receiver, &stop)))
+                .await
+            {}
             task.persist_final_check_states().await;
         }));
         tasks.close();

@@ -295,6 +295,7 @@ pub struct LocalView {
     pub services: OrdMap<ServiceId, LocalService>,
     /// Checks are wrapped in `Arc` so that publishing a view does not copy their output.
     pub checks: OrdMap<CheckId, Arc<LocalCheck>>,
+    index: local::index::LocalIndex,
     /// The catalog's checks for current and ending cluster maintenance that this view accounts for.
     cluster_maintenance: OrdMap<CheckId, Arc<Check>>,
     authors: change_log::authors::RecentAuthors,

@@ -198,14 +198,13 @@ impl CheckTracker {
         }
     }
 
-    /// Returns the wall-clock time of each check's latest probe result, and its streak.
-    pub(crate) fn last_results(&self) -> impl Iterator<Item = (&CheckId, Now, ResultStreak)> {
-        self.checks
-            .iter()
-            .filter_map(|(id, run)| Some((id, run.last_result_at?, run.threshold.streak)))
+    /// Returns the wall-clock time of a check's latest probe result, and its streak.
+    pub(crate) fn last_result(&self, id: &CheckId) -> Option<(Now, ResultStreak)> {
+        let run = self.checks.get(id)?;
+        Some((run.last_result_at?, run.threshold.streak))
     }
 
-    /// Restores an item of [`Self::last_results`] after a restart. A healthy check then waits for
+    /// Restores the result of [`Self::last_result`] after a restart. A healthy check then waits for
     /// its regular run.
     pub(crate) fn resume_last_result(&mut self, id: &CheckId, at: Now, streak: ResultStreak) {
         let Some(run) = self.checks.get_mut(id) else { return };
@@ -250,9 +249,9 @@ impl CheckTracker {
         );
     }
 
-    /// Returns the deadlines of the unexpired TTL checks, earliest first.
-    pub(crate) fn ttl_deadlines(&self) -> impl Iterator<Item = &(Now, CheckId)> {
-        self.ttl_deadlines.iter()
+    /// Returns the deadline of an unexpired TTL check.
+    pub(crate) fn ttl_deadline(&self, id: &CheckId) -> Option<Now> {
+        self.checks.get(id)?.ttl_deadline
     }
 
     /// Returns the TTL checks whose deadline has passed, and clears those deadlines so that each

@@ -8,13 +8,13 @@
 //! permission, the alias is critical. An alias without a token mirrors the status in any case, but
 //! quotes only the checks that the agent's default token can read.
 
+mod index;
 mod tokens;
 
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use imbl::OrdMap;
 use lictor_base::model::cause::CheckCause;
 use lictor_base::model::check::maintenance_check_ids;
 use lictor_base::model::definition::Probe;
@@ -24,9 +24,8 @@ use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::util::redact::redact_urls;
 use lictor_state::acl::{Authorizer, TokenError};
 use lictor_state::catalog::View;
-use lictor_state::catalog::diff::diff_maps;
 
-use crate::alias::tokens::AliasPermissions;
+pub(crate) use crate::alias::index::{AffectedAliases, AliasIndex};
 pub(crate) use crate::alias::tokens::AliasTokens;
 use crate::lifecycle::{CheckOwners, Phase, find_primary_guards};
 use crate::{LocalCheck, LocalView};
@@ -62,72 +61,26 @@ impl Stage {
     }
 }
 
-/// Indexes the local alias checks and the checks that they may mirror, so that re-evaluating the
-/// aliases after a TTL update need not scan every local check.
-#[derive(Debug, Default)]
-pub(crate) struct AliasIndex {
-    /// The local checks as of the last `reindex_changed_checks`. The next call compares against
-    /// them to find the checks that changed.
-    indexed: OrdMap<CheckId, Arc<LocalCheck>>,
-    aliases: BTreeSet<CheckId>,
-    /// The aliased nodes beyond `ALIASED_NODES_MAX`, to which a client agent does not subscribe.
-    excess_nodes: BTreeSet<NodeName>,
-    /// Check IDs grouped by service. The key `None` holds node-level checks.
-    checks_by_service: BTreeMap<Option<ServiceId>, BTreeSet<CheckId>>,
-}
-
-impl AliasIndex {
-    /// Updates the index with the checks that changed since the previous call.
-    pub(crate) fn reindex_changed_checks(&mut self, local: &LocalView) {
-        let before = std::mem::replace(&mut self.indexed, local.checks.clone());
-        for (_, old, new) in diff_maps(&before, &local.checks) {
-            old.inspect(|check| self.remove(check));
-            new.inspect(|check| self.insert(check));
-        }
-    }
-
-    pub(crate) fn checks_of(&self, service: &ServiceId) -> Vec<CheckId> {
-        self.checks_by_service.get(&Some(service.clone())).into_iter().flatten().cloned().collect()
-    }
-
-    fn insert(&mut self, check: &LocalCheck) {
-        let definition = &check.definition;
-        if definition.probe.alias_target().is_some() {
-            self.aliases.insert(definition.id.clone());
-        }
-        self.checks_by_service
-            .entry(definition.service_id.clone())
-            .or_default()
-            .insert(definition.id.clone());
-    }
-
-    fn remove(&mut self, check: &LocalCheck) {
-        let definition = &check.definition;
-        self.aliases.remove(&definition.id);
-        if let Some(checks) = self.checks_by_service.get_mut(&definition.service_id) {
-            checks.remove(&definition.id);
-            if checks.is_empty() {
-                self.checks_by_service.remove(&definition.service_id);
-            }
-        }
-    }
-}
-
-/// Re-evaluates every alias check, and returns whether any changed. `node` is the local node's
-/// name.
+/// Re-evaluates the `affected` alias checks, and returns whether any changed. `node` is the local
+/// node's name.
 pub(crate) fn reevaluate_alias_checks(
     local: &mut LocalView,
-    index: &mut AliasIndex,
+    (index, affected): (&AliasIndex, &AffectedAliases),
     view: &View,
     node: &NodeName,
     tokens: &mut AliasTokens,
 ) -> bool {
-    index.reindex_changed_checks(local);
-    let aliases = index.aliases.iter().filter_map(|id| local.checks.get(id));
-    let permissions = tokens.refresh(&aliases.map(|check| token_secret(local, check)).collect());
-    let resolver = AliasResolver { local, index, view, node, permissions, guards: OnceCell::new() };
+    let affected = match affected {
+        AffectedAliases::Only(ids) => ids,
+        AffectedAliases::All => {
+            let aliases = index.aliases.iter().filter_map(|id| local.checks.get(id));
+            tokens.watch(&aliases.map(|check| token_secret(local, check)).collect());
+            &index.aliases
+        }
+    };
+    let resolver = AliasResolver { local, index, view, node, tokens, guards: OnceCell::new() };
     let evaluate = |id: &CheckId| (id.clone(), resolver.evaluate(id));
-    let states: Vec<(CheckId, AliasState)> = index.aliases.iter().map(evaluate).collect();
+    let states: Vec<(CheckId, AliasState)> = affected.iter().map(evaluate).collect();
     let mut is_changed = false;
     for (id, state) in states {
         let Some(check) = local.checks.get_mut(&id) else { continue };
@@ -148,20 +101,6 @@ pub(crate) fn reevaluate_alias_checks(
     is_changed
 }
 
-/// Returns the remote nodes that local alias checks refer to.
-pub(crate) fn collect_aliased_remote_nodes(
-    local: &LocalView,
-    index: &mut AliasIndex,
-    node: &NodeName,
-) -> BTreeSet<NodeName> {
-    index.reindex_changed_checks(local);
-    let checks = index.aliases.iter().filter_map(|id| local.checks.get(id));
-    let nodes = checks.filter_map(|check| check.definition.probe.alias_target()?.0.cloned());
-    let nodes: BTreeSet<NodeName> = nodes.filter(|aliased| aliased != node).collect();
-    index.excess_nodes = nodes.iter().skip(ALIASED_NODES_MAX).cloned().collect();
-    nodes
-}
-
 /// Returns the secret of an alias check's token or else of its service's, which may be empty.
 fn token_secret<'a>(local: &'a LocalView, check: &'a LocalCheck) -> &'a str {
     let definition = &check.definition;
@@ -178,7 +117,7 @@ struct AliasResolver<'a> {
     /// The catalog, which supplies the checks of other nodes that an alias check mirrors.
     view: &'a View,
     node: &'a NodeName,
-    permissions: &'a AliasPermissions,
+    tokens: &'a AliasTokens,
     /// The result of `find_primary_guards`, which takes a scan of all definitions.
     guards: OnceCell<CheckOwners>,
 }
@@ -313,8 +252,8 @@ impl<'a> AliasResolver<'a> {
     ) -> Result<Vec<MirroredCheck<'a>>, AliasError> {
         let secret = token_secret(self.local, alias);
         let has_token = !secret.is_empty();
-        let acl = match self.permissions.get(secret) {
-            Some(Ok(acl)) => acl.clone(),
+        let acl = match self.tokens.resolve(secret) {
+            Some(Ok(acl)) => acl,
             _ if !has_token => Authorizer::deny_all(),
             Some(Err(TokenError::Unknown)) => {
                 return Err(AliasError::Critical(UNKNOWN_TOKEN_OUTPUT.to_owned()));
@@ -366,9 +305,8 @@ impl<'a> AliasResolver<'a> {
         service: Option<&ServiceId>,
     ) -> Result<(Option<&'a ServiceName>, Vec<MirroredCheck<'a>>), AliasError> {
         if node == self.node {
-            let owners = std::iter::once(None).chain(service.cloned().map(Some));
-            let ids = owners.filter_map(|owner| self.index.checks_by_service.get(&owner)).flatten();
-            let checks = ids.filter_map(|id| self.local.checks.get(id));
+            let owners = std::iter::once(None).chain(service.map(Some));
+            let checks = owners.flat_map(|owner| self.local.checks_of(owner));
             let service = service.and_then(|id| self.local.services.get(id));
             return Ok((
                 service.map(|service| &service.definition.name),

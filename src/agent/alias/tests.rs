@@ -12,7 +12,7 @@ use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, View};
 use lictor_state::publish::view_channel;
 
-use super::{AliasIndex, AliasTokens, collect_aliased_remote_nodes, reevaluate_alias_checks};
+use super::{AffectedAliases, AliasIndex, AliasTokens, reevaluate_alias_checks};
 use crate::fixture::{alias_check, check_id, format_local, node, service, ttl_check};
 use crate::local::{self, ExistingChecks};
 use crate::{DefinitionSource, LocalView, ScriptPolicy};
@@ -48,6 +48,11 @@ fn tokens() -> AliasTokens {
     AliasTokens::new(Arc::new(RulesInSecret), reader)
 }
 
+fn evaluate_all(local: &mut LocalView, index: &mut AliasIndex, view: &View) -> bool {
+    index.update(local, &node("n1"));
+    reevaluate_alias_checks(local, (index, &AffectedAliases::All), view, &node("n1"), &mut tokens())
+}
+
 fn with_token(token: &str, check: CheckDefinition) -> CheckDefinition {
     CheckDefinition { token: token.to_owned(), ..check }
 }
@@ -80,9 +85,8 @@ fn check(
     }
     let mut index = AliasIndex::default();
     let view = View::new(Catalog::default());
-    reevaluate_alias_checks(&mut local, &mut index, &view, &node("n1"), &mut tokens());
-    let is_changed =
-        reevaluate_alias_checks(&mut local, &mut index, &view, &node("n1"), &mut tokens());
+    evaluate_all(&mut local, &mut index, &view);
+    let is_changed = evaluate_all(&mut local, &mut index, &view);
     assert!(!is_changed, "aliases did not converge: {}", format_local(&local));
     let rendered = format_local(&local);
     let lines: Vec<&str> = rendered.lines().filter(|line| line.contains("check alias")).collect();
@@ -237,10 +241,9 @@ fn only_remote_nodes_are_watched() {
         local::upsert_check(&mut local, check, DefinitionSource::Http, ScriptPolicy::Never)
             .unwrap();
     }
-    assert_eq!(
-        collect_aliased_remote_nodes(&local, &mut AliasIndex::default(), &node("n1")),
-        [node("n2")].into()
-    );
+    let mut index = AliasIndex::default();
+    index.update(&local, &node("n1"));
+    assert_eq!(index.remote_nodes, [node("n2")].into());
 }
 
 #[test]
@@ -251,7 +254,7 @@ fn alias_keeps_its_status_until_its_node_is_cached() {
     local::upsert_check(&mut local, alias, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
     local::set_check_result(&mut local, &check_id("alias"), HealthStatus::Passing, String::new());
     let cache = CachedCatalog::default().view(ExcerptSet::default());
-    assert!(!reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1"), &mut tokens()));
+    assert!(!evaluate_all(&mut local, &mut index, &cache));
 }
 
 #[test]
@@ -265,10 +268,49 @@ fn alias_of_a_node_beyond_the_limit_is_critical() {
             .unwrap();
         local::set_check_result(&mut local, &check_id(&name), HealthStatus::Passing, String::new());
     }
-    collect_aliased_remote_nodes(&local, &mut index, &node("n1"));
     let cache = CachedCatalog::default().view(ExcerptSet::default());
-    reevaluate_alias_checks(&mut local, &mut index, &cache, &node("n1"), &mut tokens());
+    evaluate_all(&mut local, &mut index, &cache);
     let critical = local.checks.values().filter(|check| check.status == HealthStatus::Critical);
     let outputs: Vec<_> = critical.map(|check| &check.output).collect();
     assert_eq!(outputs, ["Node m512 is not watched: a client agent can mirror at most 512 nodes"]);
+}
+
+#[test]
+fn result_affects_only_the_aliases_that_lead_to_its_check() {
+    let mut local = LocalView::default();
+    for (name, check) in [
+        ("db", ttl_check("db", 1)),
+        ("web", ttl_check("web", 1)),
+        ("a", alias_check("direct", None, Some("db"))),
+        ("b", alias_check("nested", Some("N1"), Some("a"))),
+        ("c", alias_check("other", None, Some("web"))),
+        ("d", alias_check("remote", Some("n2"), Some("db"))),
+    ] {
+        let service = service(name, vec![check]);
+        let source = DefinitionSource::Http;
+        local::upsert_service(
+            &mut local,
+            service,
+            source,
+            ExistingChecks::Keep,
+            ScriptPolicy::Never,
+        )
+        .unwrap();
+    }
+    let of_node = ttl_check("node", 1);
+    local::upsert_check(&mut local, of_node, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
+    let mut index = AliasIndex::default();
+    assert_eq!(index.update(&local, &node("n1")), AffectedAliases::All);
+    for (changed, expected) in
+        [("db", "direct nested"), ("web", "other"), ("node", "direct nested other")]
+    {
+        local::set_check_result(
+            &mut local,
+            &check_id(changed),
+            HealthStatus::Passing,
+            String::new(),
+        );
+        let expected = AffectedAliases::Only(expected.split(' ').map(check_id).collect());
+        assert_eq!(index.update(&local, &node("n1")), expected);
+    }
 }

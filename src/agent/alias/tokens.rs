@@ -9,16 +9,14 @@ use lictor_base::model::principal::Principal;
 use lictor_state::acl::{TokenError, TokenResolution, TokenResolver, TokenWatch};
 use lictor_state::publish::ViewReader;
 
-/// The latest resolution of each token, by secret. The empty secret is the agent's default token.
-pub(crate) type AliasPermissions = BTreeMap<String, TokenResolution>;
-
 /// Watches each token that an alias check uses.
 pub(crate) struct AliasTokens {
     resolver: Arc<dyn TokenResolver>,
     reader: ViewReader,
     watches: BTreeMap<String, (TokenWatch, AbortHandle)>,
     changes: SelectAll<BoxStream<'static, (String, TokenResolution)>>,
-    permissions: AliasPermissions,
+    /// The latest resolution of each token, by secret. The empty secret is the agent's default token.
+    permissions: BTreeMap<String, TokenResolution>,
 }
 
 impl AliasTokens {
@@ -27,9 +25,8 @@ impl AliasTokens {
         Self { resolver, reader, watches, changes, permissions }
     }
 
-    /// Watches exactly `secrets` from now on, and returns their current permissions. Call it after
-    /// loading the `View`, so that the permissions are at least as recent.
-    pub(crate) fn refresh(&mut self, secrets: &BTreeSet<&str>) -> &AliasPermissions {
+    /// Watches exactly `secrets` from now on.
+    pub(crate) fn watch(&mut self, secrets: &BTreeSet<&str>) {
         let is_used = |secret: &String| secrets.contains(secret.as_str());
         for (_, (_, abort)) in self.watches.iter().filter(|(secret, _)| !is_used(secret)) {
             abort.abort();
@@ -37,7 +34,7 @@ impl AliasTokens {
         self.watches.retain(|secret, _| is_used(secret));
         self.permissions.retain(|secret, _| is_used(secret));
         for &secret in secrets {
-            let (token, _) = self.watches.entry(secret.to_owned()).or_insert_with(|| {
+            self.watches.entry(secret.to_owned()).or_insert_with(|| {
                 let token = TokenWatch::new(&self.resolver, Principal::from_secret(Some(secret)));
                 let (changes, abort) =
                     stream::abortable(stream_changes(token.clone(), self.reader.clone()));
@@ -45,12 +42,16 @@ impl AliasTokens {
                 self.changes.push(changes.map(move |change| (secret.clone(), change)).boxed());
                 (token, abort)
             });
-            if let Some(resolution) = token.resolve_locally() {
-                self.permissions
-                    .insert(secret.to_owned(), defer_until_ready(resolution, &self.reader));
-            }
         }
-        &self.permissions
+    }
+
+    /// Returns the permissions of a watched token, unless it has yet to be fetched. Call it after
+    /// loading the `View`, so that the permissions are at least as recent.
+    pub(crate) fn resolve(&self, secret: &str) -> Option<TokenResolution> {
+        match self.watches.get(secret)?.0.resolve_locally() {
+            Some(resolution) => Some(defer_until_ready(resolution, &self.reader)),
+            None => self.permissions.get(secret).cloned(),
+        }
     }
 
     /// Waits until a token has been fetched or has changed. Cancel-safe.

@@ -113,11 +113,11 @@ fn remove_stale_definitions(local: &mut LocalView, list: &ContainerList) {
         .map(|(id, _)| id.clone())
         .collect();
     for id in &stale {
-        local.services.remove(id);
+        local.take_service(id);
     }
     local::remove_matching_checks(local, |_, check| {
         let Some(id) = &check.definition.service_id else { return false };
-        stale.contains(id) || (check.origin == DefinitionSource::Container && !current.contains(id))
+        check.origin == DefinitionSource::Container && !current.contains(id)
     });
 }
 

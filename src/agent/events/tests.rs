@@ -18,13 +18,9 @@ fn local_view() -> LocalView {
     let mut local = LocalView::default();
     for body in [r#"{"Name":"web","Tags":["v1"]}"#, r#"{"Name":"db","Tags":["v2"]}"#] {
         let definition = lictor_config::service_from_json(body.as_bytes()).unwrap();
-        let id = definition.id.clone();
         let definition = definition.into();
-        let origin = DefinitionSource::Http;
-        local.services.insert(
-            id,
-            LocalService { registered: std::sync::Arc::clone(&definition), definition, origin },
-        );
+        let registered = std::sync::Arc::clone(&definition);
+        local.put_service(LocalService { registered, definition, origin: DefinitionSource::Http });
     }
     local
 }

@@ -2,6 +2,8 @@
 //!
 //! The functions do no I/O. Each modifies the view that the caller will publish next.
 
+pub(crate) mod index;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -78,15 +80,16 @@ pub(crate) fn upsert_service(
         let before = before.map(|it| &it.definition).filter(|it| it.eq_case_sensitive(&definition));
         let definition = reuse_arc_if_equal(before, definition);
         let registered = Arc::clone(&definition);
-        local.services.insert(id.clone(), LocalService { definition, origin, registered });
+        local.put_service(LocalService { definition, origin, registered });
     }
     if existing_checks == ExistingChecks::Drop {
         let defined: BTreeSet<&CheckId> = checks.iter().map(|check| &check.id).collect();
-        remove_matching_checks(local, |check_id, check| {
-            check.definition.service_id.as_ref() == Some(&id)
-                && !defined.contains(check_id)
-                && check.definition.probe != Probe::Maintenance
-        });
+        for check in local.checks_of(Some(&id)).cloned().collect::<Vec<_>>() {
+            let CheckDefinition { id, probe, .. } = &*check.definition;
+            if !defined.contains(id) && *probe != Probe::Maintenance {
+                local.take_check(id);
+            }
+        }
     }
     for check in checks {
         upsert_check(local, check, origin, script_policy)?;
@@ -166,8 +169,7 @@ pub(crate) fn upsert_check(
     {
         return Err(AgentError::ServiceMissing(id.to_string()));
     }
-    let id = definition.id.clone();
-    let before = local.checks.get(&id);
+    let before = local.checks.get(&definition.id);
     enforce_definition_limit(local.checks.len(), before.is_some(), "checks")?;
     // The results of a container's check do not apply to a check that takes over its ID, and no
     // earlier result may keep a maintenance check from being critical.
@@ -187,7 +189,7 @@ pub(crate) fn upsert_check(
     }
     let after = LocalCheck { definition, origin, status, output, has_passed_before, life };
     if before.is_none_or(|before| **before != after) {
-        local.checks.insert(id, Arc::new(after));
+        local.put_check(after);
     }
     Ok(())
 }
@@ -197,11 +199,7 @@ pub(crate) fn upsert_check(
 /// # Errors
 /// Returns [`AgentError::UnknownService`] if the service is not registered.
 pub(crate) fn remove_service(local: &mut LocalView, id: &ServiceId) -> Result<(), AgentError> {
-    if local.services.remove(id).is_none() {
-        return Err(AgentError::UnknownService(id.to_string()));
-    }
-    remove_matching_checks(local, |_, check| check.definition.service_id.as_ref() == Some(id));
-    Ok(())
+    if local.take_service(id) { Ok(()) } else { Err(AgentError::UnknownService(id.to_string())) }
 }
 
 pub(crate) fn remove_matching_checks(
@@ -210,7 +208,7 @@ pub(crate) fn remove_matching_checks(
 ) {
     let removed = local.checks.iter().filter(|(id, check)| should_remove(id, check));
     for id in removed.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-        local.checks.remove(&id);
+        local.take_check(&id);
     }
 }
 
@@ -219,10 +217,7 @@ pub(crate) fn remove_matching_checks(
 /// # Errors
 /// Returns [`AgentError::UnknownCheck`] if the check is not registered.
 pub(crate) fn remove_check(local: &mut LocalView, id: &CheckId) -> Result<(), AgentError> {
-    match local.checks.remove(id) {
-        Some(_) => Ok(()),
-        None => Err(AgentError::UnknownCheck(id.to_string())),
-    }
+    if local.take_check(id) { Ok(()) } else { Err(AgentError::UnknownCheck(id.to_string())) }
 }
 
 /// Returns whether the state has changed.
@@ -343,7 +338,7 @@ pub(crate) fn upsert_configured_checks(
                     .get(&id)
                     .is_some_and(|before| before.origin == DefinitionSource::File)
                 {
-                    local.checks.remove(&id);
+                    local.take_check(&id);
                 }
                 orphans.push(OrphanedCheck { check: id, service });
             }

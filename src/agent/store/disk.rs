@@ -93,7 +93,7 @@ pub(super) fn storage_error(error: io::Error) -> AgentError {
     AgentError::Storage(error.to_string())
 }
 
-fn write_or_remove_file(write: &FileWrite) -> io::Result<()> {
+pub(super) fn write_or_remove_file(write: &FileWrite) -> io::Result<()> {
     let Some(bytes) = &write.bytes else {
         return match fs::remove_file(&write.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -13,9 +13,10 @@ use lictor_base::model::name::CheckId;
 
 use crate::local::enforce_script_policy;
 use crate::probe::{NetworkProber, ProbeResult, Prober as _};
+use crate::store::states::STATES_FILE;
 use crate::store::{
-    FileWrite, PersistedCheckState, PersistedDefinition, ROOT_DIR, apply_writes,
-    check_states_file_in, definition_file, definitions_dir, disk, encode_versioned_json,
+    FileWrite, PersistedCheckState, PersistedDefinition, ROOT_DIR, apply_writes, definition_file,
+    definitions_dir, disk, encode_versioned_json,
 };
 use crate::{AgentError, AgentOptions, DefinitionSource, FileDefinitions};
 
@@ -56,8 +57,8 @@ pub fn import_consul_state<'a>(
         let _ = fs_err::remove_dir_all(&staging_dir);
         disk::clean_and_list_definition_files(&definitions_dir(&staging_dir))?;
         let mut writes = vec![FileWrite {
-            path: check_states_file_in(&staging_dir),
-            bytes: Some(encode_versioned_json(check_states)?),
+            path: staging_dir.join(STATES_FILE),
+            bytes: Some(encode_versioned_json(check_states, None)?),
         }];
         let all = services
             .iter()
@@ -65,7 +66,7 @@ pub fn import_consul_state<'a>(
             .chain(checks.iter().map(PersistedDefinition::Check));
         for (number, definition) in (1..).zip(all) {
             let path = definition_file(&definitions_dir(&staging_dir), number);
-            writes.push(FileWrite { path, bytes: Some(encode_versioned_json(definition)?) });
+            writes.push(FileWrite { path, bytes: Some(encode_versioned_json(definition, None)?) });
         }
         apply_writes(writes).await?;
         fs_err::rename(staging_dir, data_dir.join(ROOT_DIR)).map_err(disk::storage_error)?;

@@ -1,7 +1,7 @@
 //! Persists API registrations and check states in `data_dir/agent`.
 //!
-//! Each definition has its own file, `definitions/NUMBER.json`, and `states.json` holds the states
-//! of all checks. A file is written under a temporary name, synced and renamed, so a crash leaves
+//! Each definition has its own file, `definitions/NUMBER.json`, and [`states`] stores the states of
+//! the checks. A file is written under a temporary name, synced and renamed, so a crash leaves
 //! either the old or the new content.
 //!
 //! The format is versioned. A file with a newer version is ignored, and a corrupt one is renamed to
@@ -14,24 +14,24 @@ mod disk;
 
 pub(crate) mod import;
 
+pub(crate) mod states;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, ServiceId};
-use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
 use lictor_state::catalog::diff::diff_maps;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::threshold::ResultStreak;
 use crate::{AgentError, DefinitionSource, LocalCheck, LocalService, LocalView};
 
 pub(crate) use self::disk::FileWrite;
+pub(crate) use self::states::{PersistedCheckState, PersistedRun, StateFiles};
 
 /// Tracks the files that persist API registrations, and plans the writes that update them.
 #[derive(Debug)]
@@ -62,42 +62,6 @@ pub(crate) struct PersistedState {
     pub(crate) check_states: BTreeMap<CheckId, PersistedCheckState>,
 }
 
-/// A check's last result, as stored in `states.json`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PersistedCheckState {
-    pub(crate) status: HealthStatus,
-    #[serde(default)]
-    pub(crate) output: String,
-    /// The wall-clock time at which a TTL check expires. `None` for other checks and for expired
-    /// ones.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) until: Option<Now>,
-    /// See [`LocalCheck::has_passed_before`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_passed_before: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) awaits_first_result: bool,
-    /// `None` if the agent has never run the check, or an older version wrote the file.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) last_run: Option<PersistedRun>,
-}
-
-/// The latest run of a periodic check.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PersistedRun {
-    /// The wall-clock time of the result, or zero if the result no longer applies.
-    pub(crate) at: Now,
-    pub(crate) boot_id: String,
-    pub(crate) streak: ResultStreak,
-    /// The address and port of the check's instance. Versions before 0.16.0 omit it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) endpoint: Option<String>,
-    /// Whether the instance was still starting after maintenance, or was in this agent's maintenance,
-    /// whose end is stored before the results. Versions before 0.17.0 omit it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_returning: bool,
-}
-
 /// Identifies the service or check that a file contains.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PersistedId {
@@ -109,6 +73,9 @@ enum PersistedId {
 struct VersionedFile<T> {
     /// The [`FORMAT_VERSION`] with which the file was written.
     version: u32,
+    /// Identifies the lines of a journal that extend this file.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    journal: Option<u64>,
     kept: T,
 }
 
@@ -158,7 +125,7 @@ impl AgentStore {
         let files = disk::clean_and_list_definition_files(&definitions_dir(&root))?;
         for (number, path) in files {
             store.next_number = store.next_number.max(number.saturating_add(1));
-            match read_versioned_json_file::<StoredDefinition>(&path) {
+            match read_versioned_json_file::<StoredDefinition>(&path).map(|it| it.kept) {
                 Some(PersistedDefinition::Service(stored)) => {
                     let mut service = stored.definition;
                     if service.token.is_empty() {
@@ -178,8 +145,7 @@ impl AgentStore {
                 None => {}
             }
         }
-        persisted.check_states =
-            read_versioned_json_file(&check_states_file_in(&root)).unwrap_or_default();
+        persisted.check_states = states::load(&root);
         Ok((store, persisted))
     }
 
@@ -204,7 +170,8 @@ impl AgentStore {
             {
                 let persisted = PersistedDefinition::<_, ()>::Service(&*new.definition);
                 let path = self.get_or_assign_file_path(&dir, PersistedId::Service(id.clone()));
-                writes.push(FileWrite { path, bytes: Some(encode_versioned_json(persisted)?) });
+                writes
+                    .push(FileWrite { path, bytes: Some(encode_versioned_json(persisted, None)?) });
             } else if new.is_none() {
                 writes.extend(self.plan_file_removal(&dir, &PersistedId::Service(id.clone())));
             }
@@ -218,7 +185,8 @@ impl AgentStore {
             {
                 let persisted = PersistedDefinition::<(), _>::Check(&*new.definition);
                 let path = self.get_or_assign_file_path(&dir, PersistedId::Check(id.clone()));
-                writes.push(FileWrite { path, bytes: Some(encode_versioned_json(persisted)?) });
+                writes
+                    .push(FileWrite { path, bytes: Some(encode_versioned_json(persisted, None)?) });
             } else if new.is_none() {
                 writes.extend(self.plan_file_removal(&dir, &PersistedId::Check(id.clone())));
             }
@@ -264,9 +232,9 @@ impl AgentStore {
         self.needs_sweep = true;
     }
 
-    /// Returns the path of `states.json`, or `None` if there is no data directory.
-    pub(crate) fn check_states_path(&self) -> Option<PathBuf> {
-        self.root.as_deref().map(check_states_file_in)
+    /// Returns `None` if there is no data directory.
+    pub(crate) fn check_state_files(&self) -> Option<StateFiles> {
+        self.root.clone().map(StateFiles::new)
     }
 
     /// Returns the path of a definition's file, assigning a new file number if it has none.
@@ -289,40 +257,6 @@ pub(crate) async fn apply_writes(writes: Vec<FileWrite>) -> Result<(), AgentErro
     done.unwrap_or_else(|error| Err(AgentError::Storage(format!("cannot write: {error}"))))
 }
 
-/// Serializes and writes the check states on a blocking thread, because the file is large if there
-/// are many checks.
-///
-/// # Errors
-/// Returns [`AgentError::Storage`] if the states cannot be serialized or written.
-pub(crate) async fn write_check_states(
-    path: PathBuf,
-    local: LocalView,
-    expiries: BTreeMap<CheckId, Now>,
-    mut runs: BTreeMap<CheckId, PersistedRun>,
-) -> Result<(), AgentError> {
-    let write = move || {
-        let state = |(id, check): (_, &Arc<LocalCheck>)| {
-            let state = PersistedCheckState {
-                status: check.status,
-                output: check.output.clone(),
-                until: expiries.get(id).copied(),
-                has_passed_before: check.has_passed_before,
-                awaits_first_result: check.awaits_first_result(),
-                last_run: runs.remove(id),
-            };
-            (id, state)
-        };
-        let persisted: BTreeMap<&CheckId, PersistedCheckState> =
-            local.checks.iter().map(state).collect();
-        disk::write_and_sync_files(&[FileWrite {
-            path,
-            bytes: Some(encode_versioned_json(persisted)?),
-        }])
-    };
-    let done = spawn_blocking(write).await;
-    done.unwrap_or_else(|error| Err(AgentError::Storage(format!("cannot write: {error}"))))
-}
-
 /// Performs the writes on the current thread. Used at startup, before any task runs.
 ///
 /// # Errors
@@ -335,23 +269,23 @@ fn definitions_dir(root: &Path) -> PathBuf {
     root.join("definitions")
 }
 
-fn check_states_file_in(root: &Path) -> PathBuf {
-    root.join("states.json")
-}
-
 fn definition_file(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number}.json"))
 }
 
-fn encode_versioned_json<T: Serialize>(persisted: T) -> Result<Vec<u8>, AgentError> {
-    serde_json::to_vec(&VersionedFile { version: FORMAT_VERSION, kept: persisted }).map_err(
-        |error| AgentError::Storage(format!("cannot serialize the agent's state: {error}")),
-    )
+fn encode_versioned_json<T: Serialize>(
+    persisted: T,
+    journal: Option<u64>,
+) -> Result<Vec<u8>, AgentError> {
+    serde_json::to_vec(&VersionedFile { version: FORMAT_VERSION, journal, kept: persisted })
+        .map_err(|error| {
+            AgentError::Storage(format!("cannot serialize the agent's state: {error}"))
+        })
 }
 
 /// Reads and parses a versioned file. Returns `None` if the file is missing, or after logging why
 /// it is unusable.
-fn read_versioned_json_file<T: DeserializeOwned>(path: &Path) -> Option<T> {
+fn read_versioned_json_file<T: DeserializeOwned>(path: &Path) -> Option<VersionedFile<T>> {
     let bytes = match disk::read_file(path) {
         Ok(bytes) => bytes?,
         Err(error) => {
@@ -363,7 +297,7 @@ fn read_versioned_json_file<T: DeserializeOwned>(path: &Path) -> Option<T> {
         if FORMAT_VERSION < header.version {
             return Ok(Err(header.version));
         }
-        serde_json::from_slice::<VersionedFile<T>>(&bytes).map(|versioned| Ok(versioned.kept))
+        serde_json::from_slice::<VersionedFile<T>>(&bytes).map(Ok)
     });
     match parsed {
         Ok(Ok(persisted)) => Some(persisted),

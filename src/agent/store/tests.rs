@@ -36,8 +36,8 @@ fn put_service(local: &mut LocalView, definition: ServiceDefinition, origin: Def
         .unwrap();
 }
 
-#[tokio::test]
-async fn planned_writes_round_trip() {
+#[test]
+fn planned_writes_round_trip() {
     let dir = tempfile::tempdir().unwrap();
     let (mut store, _) = AgentStore::open(Some(dir.path())).unwrap();
     let mut one = LocalView::default();
@@ -45,14 +45,9 @@ async fn planned_writes_round_trip() {
     put_service(&mut one, service("../evil/\u{e9}", Vec::new()), DefinitionSource::Http);
     put_service(&mut one, service("file", vec![ttl_check("f", 3)]), DefinitionSource::File);
     apply_writes_blocking(&store.plan_writes(&LocalView::default(), &one).unwrap()).unwrap();
-    super::write_check_states(
-        store.check_states_path().unwrap(),
-        one.clone(),
-        std::collections::BTreeMap::new(),
-        std::collections::BTreeMap::new(),
-    )
-    .await
-    .unwrap();
+    let state = || serde_json::from_str(r#"{"status": "critical"}"#).unwrap();
+    let states = one.checks.keys().map(|id| (id.clone(), state())).collect();
+    store.check_state_files().unwrap().replace(&states).unwrap();
     check(
         dir.path(),
         &expect![[r#"
@@ -140,7 +135,7 @@ fn nothing_is_written_without_data_dir() {
     let mut local = LocalView::default();
     put_service(&mut local, service("web", Vec::new()), DefinitionSource::Http);
     assert!(store.plan_writes(&LocalView::default(), &local).unwrap().is_empty());
-    assert!(store.check_states_path().is_none());
+    assert!(store.check_state_files().is_none());
     assert!(persisted.services.is_empty());
 }
 

@@ -170,8 +170,7 @@ impl PrincipalSelector<'_> {
         let service_token = service.and_then(|it| to_principal(self.local.token_of(it)));
         let maintenance_token = || {
             let id = &service?.definition.id;
-            let checks = self.local.checks.values().map(|check| &check.definition);
-            let mut checks = checks.filter(|it| it.service_id.as_ref() == Some(id));
+            let mut checks = self.local.checks_of(Some(id)).map(|check| &check.definition);
             let token =
                 service_token.clone().or_else(|| checks.find_map(|it| to_principal(&it.token)));
             Some((token?, TokenUse::Preferred))

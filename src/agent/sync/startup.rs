@@ -97,12 +97,9 @@ impl GracePlanner<'_> {
 /// register them or their instance, as after a leave.
 pub(super) fn find_unverified_checks(commands: &[Command], local: &LocalView) -> Vec<CheckId> {
     let written = super::SyncScope::from_commands(commands);
-    let checks = local.checks.iter().filter(|(id, check)| {
-        let owner = check.definition.service_id.as_ref();
-        check.life.is_booting
-            && !check.life.has_run
-            && (written.checks.contains(*id)
-                || owner.is_some_and(|id| written.services.contains(id)))
-    });
-    checks.map(|(id, _)| id.clone()).collect()
+    let of_services = written.services.iter().flat_map(|id| local.checks_of(Some(id)));
+    let checks = written.checks.iter().filter_map(|id| local.checks.get(id)).chain(of_services);
+    let unverified = checks.filter(|check| check.life.is_booting && !check.life.has_run);
+    let ids: BTreeSet<_> = unverified.map(|check| check.definition.id.clone()).collect();
+    ids.into_iter().collect()
 }

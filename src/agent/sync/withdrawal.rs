@@ -92,10 +92,8 @@ pub(super) fn is_needed_withdrawal(stored: &Check, entry: &NodeEntry, local: &Lo
     let Some(service) = stored.service.as_ref().filter(|_| is_withdrawal(stored)) else {
         return false;
     };
-    let mut own = local.checks.iter().filter(|(_, it)| {
-        it.definition.service_id.as_ref() == Some(&service.id) && it.status == Critical
-    });
-    own.any(|(id, _)| lacks_failure(entry, id))
+    let mut own = local.checks_of(Some(&service.id)).filter(|it| it.status == Critical);
+    own.any(|it| lacks_failure(entry, &it.definition.id))
         || entry.services.get(&service.id).is_some_and(|it| local.has_moved_from(it))
 }
 

@@ -93,20 +93,18 @@ pub(super) struct RemovalFilter<'a> {
     /// One pending check of each owner. Computed on demand, because it
     /// takes a scan of all checks and most syncs remove none.
     pending: OnceCell<BTreeMap<Option<&'a ServiceId>, &'a LocalCheck>>,
-    /// The instances that keep their old address until a check has run.
-    moved: OnceCell<BTreeSet<&'a ServiceId>>,
 }
 
 impl<'a> RemovalFilter<'a> {
     pub(super) fn new(local: &'a LocalView) -> Self {
-        Self { local, pending: OnceCell::new(), moved: OnceCell::new() }
+        Self { local, pending: OnceCell::new() }
     }
 
     /// Returns whether a move has replaced the healthy `check` with one that has another ID.
     pub(super) fn is_needed_for_old_address(&self, check: &Check) -> bool {
-        let moved = || self.moved.get_or_init(|| find_moved_services(self.local.checks.values()));
+        let has_moved = |id| !find_moved_services(self.local.checks_of(Some(id))).is_empty();
         check.status != HealthStatus::Critical
-            && check.service.as_ref().is_some_and(|it| moved().contains(&it.id))
+            && check.service.as_ref().is_some_and(|it| has_moved(&it.id))
     }
 
     pub(super) fn is_withheld(&self, check: &Check) -> bool {
@@ -116,9 +114,8 @@ impl<'a> RemovalFilter<'a> {
         if self.is_unseen_handover(check) {
             return true;
         }
-        let pending = self.pending();
-        pending.contains_key(&None)
-            || pending.contains_key(&check.service.as_ref().map(|service| &service.id))
+        let has_pending = |owner| self.local.checks_of(owner).any(|it| it.life.is_pending());
+        has_pending(None) || has_pending(check.service.as_ref().map(|service| &service.id))
     }
 
     /// Returns the maintenance checks that report the reruns. If `replaces_node_maintenance`,

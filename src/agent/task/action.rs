@@ -59,7 +59,9 @@ impl AgentTask {
             _ => (caller, None),
         };
         let renewed = match &action {
-            AgentAction::RegisterService(service, _) => self.alias_index.checks_of(&service.id),
+            AgentAction::RegisterService(service, _) => {
+                self.local.checks_of(Some(&service.id)).map(|it| it.definition.id.clone()).collect()
+            }
             AgentAction::RegisterCheck(check) => vec![check.id.clone()],
             _ => Vec::new(),
         };
@@ -193,12 +195,13 @@ impl AgentTask {
         // Persist the check's new expiry time even if its status is unchanged, so that the
         // remaining TTL survives a crash. The write is delayed, so that many TTL updates need only
         // one.
-        self.schedule_persisting_check_states(
+        self.schedule_persisting_state(
+            id,
             (ttl / 4).clamp(STATES_WRITE_DELAY, TTL_WRITE_DELAY_MAX),
         );
         let change = self.apply_and_log_result(id, status, output);
         if change == CheckChange::Status {
-            self.schedule_persisting_check_states(TTL_STATUS_WRITE_DELAY);
+            self.schedule_persisting_state(id, TTL_STATUS_WRITE_DELAY);
         }
         let generation = self.publish_view_after_check_change(change);
         // The caller waits for the catalog only if the status changed.
@@ -238,7 +241,7 @@ impl AgentTask {
                 )
             }
             None => {
-                after.checks.remove(id);
+                after.take_check(id);
                 Ok(())
             }
         }

@@ -4,6 +4,7 @@ use lictor_base::model::definition::Probe;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::recent_changes::ChangeSource;
 use lictor_base::problems::ProblemSource;
+use lictor_state::catalog::diff::diff_maps;
 
 use crate::containers::{ContainerList, apply_containers, build_loopback_problems};
 use crate::task::AgentTask;
@@ -22,9 +23,10 @@ impl AgentTask {
         {
             tracing::error!(%error, "cannot update the services of containers");
         }
-        for (id, check) in &self.local.checks {
-            if check.definition.probe == Probe::Container
-                && let Some(old) = before.checks.get(id).filter(|old| old.status != check.status)
+        for (id, old, new) in diff_maps(&before.checks, &self.local.checks) {
+            if let Some((old, check)) = old.zip(new)
+                && check.definition.probe == Probe::Container
+                && old.status != check.status
             {
                 self.log.log_status_change(id, check, Some(old.status), self.clock.now());
             }

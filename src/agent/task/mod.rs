@@ -17,6 +17,8 @@ mod results;
 
 mod recovery;
 
+mod persist;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +41,6 @@ use lictor_state::catalog::reply::Topic;
 use lictor_state::cluster::Proposer;
 use lictor_state::publish::{TopicWaiter, ViewReader};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -121,10 +122,7 @@ pub(crate) struct AgentTask {
     container_token: String,
     pub(crate) late_checks: LateCheckReporter,
     store: AgentStore,
-    /// When to persist the check states. `None` if no write is scheduled.
-    states_due: Option<Now>,
-    /// The most recently started background write of the check states.
-    states_write: Option<JoinHandle<Result<(), AgentError>>>,
+    states: persist::StateWriter,
     boot_id: String,
     /// When each check's old result is dropped, earliest first, and whether that happens only if the
     /// node has failed.
@@ -203,9 +201,8 @@ impl AgentTask {
             containers,
             container_token,
             late_checks: LateCheckReporter::default(),
+            states: persist::StateWriter::new(store.check_state_files()),
             store,
-            states_due: None,
-            states_write: None,
             boot_id: boot_id(),
             old_results: VecDeque::new(),
             new_addresses: BTreeMap::new(),
@@ -287,7 +284,7 @@ impl AgentTask {
     fn next_deadline(&self) -> Option<Now> {
         let fixed = [
             Some(self.reap_due),
-            self.states_due,
+            self.states.due,
             self.old_results.front().map(|(due, ..)| *due),
             self.tracker.next_deadline(),
             self.log.next_deadline(),
@@ -334,7 +331,7 @@ impl AgentTask {
                 self.refresh_containers().await;
             }
         }
-        if self.states_due.is_some_and(|due| due <= now) {
+        if self.states.due.is_some_and(|due| due <= now) {
             self.start_persisting_check_states(now);
         }
         if self.log.next_deadline().is_some_and(|due| due <= now) {
@@ -368,48 +365,6 @@ impl AgentTask {
                     "unable to deregister service after check has been critical for too long"
                 ),
             }
-        }
-    }
-
-    /// Starts persisting the check states in the background, or postpones that if a write is still
-    /// in progress.
-    fn start_persisting_check_states(&mut self, now: Now) {
-        if self.states_write.as_ref().is_some_and(|write| !write.is_finished()) {
-            self.states_due = Some(now.after(STATES_RETRY_DELAY));
-            return;
-        }
-        self.states_due = None;
-        let Some(path) = self.store.check_states_path() else { return };
-        let local = self.local.clone();
-        let expiries = self.ttl_expiry_times();
-        let runs = self.last_runs();
-        self.states_write = Some(self.tasks.spawn(in_current_sim_process(async move {
-            let result = store::write_check_states(path, local, expiries, runs).await;
-            if let Err(error) = &result {
-                tracing::error!(
-                    "cannot persist check states, which may be lost on restart: {error}"
-                );
-            }
-            result
-        })));
-    }
-
-    /// Persists the check states at shutdown.
-    pub(crate) async fn persist_final_check_states(&mut self) {
-        if let Some(write) = self.states_write.take() {
-            // The background write logs its own errors.
-            let _ = write.await;
-        }
-        let Some(path) = self.store.check_states_path() else { return };
-        let result = store::write_check_states(
-            path,
-            self.local.clone(),
-            self.ttl_expiry_times(),
-            self.last_runs(),
-        )
-        .await;
-        if let Err(error) = result {
-            tracing::error!("cannot persist check states at shutdown: {error}");
         }
     }
 
@@ -550,9 +505,6 @@ async fn wait_for_aliased_node_change(waiter: &mut Option<TopicWaiter>) {
 
 /// Delay before a status change is persisted, so that one write covers many changes.
 const STATES_WRITE_DELAY: Duration = Duration::from_secs(1);
-
-/// How soon a due write of the check states is retried while another one is in progress.
-const STATES_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests;

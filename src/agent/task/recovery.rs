@@ -49,7 +49,9 @@ impl AgentTask {
         self.alias_index = alias::AliasIndex::default();
         self.aliased_nodes = (BTreeSet::new(), None);
         self.refresh_alias_checks();
-        self.schedule_persisting_check_states(STATES_WRITE_DELAY);
+        for id in self.local.checks.clone().keys() {
+            self.schedule_persisting_state(id, STATES_WRITE_DELAY);
+        }
         self.publish_local_view(PublishTo::Catalog);
     }
 }

@@ -11,6 +11,7 @@ use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::process::wall_time;
 use lictor_state::catalog::reply::Topic;
 
+use crate::alias::AffectedAliases;
 use crate::lifecycle::result_lifetime;
 use crate::local::{self, CheckChange};
 use crate::store::PersistedCheckState;
@@ -38,10 +39,10 @@ impl AgentTask {
                 continue;
             };
             // Persist the time of an unchanged result too, so that it is still valid after a crash.
-            self.schedule_persisting_check_states(result_lifetime(&check.definition) / 3);
+            self.schedule_persisting_state(&due.id, result_lifetime(&check.definition) / 3);
             if local::set_lifecycle(&mut self.local, &due.id, life) {
                 change = change.max(CheckChange::Confirmed);
-                self.schedule_persisting_check_states(STATES_WRITE_DELAY);
+                self.schedule_persisting_state(&due.id, STATES_WRITE_DELAY);
             }
             if let Some(status) = status {
                 change = change.max(self.apply_and_log_result(&due.id, status, result.output));
@@ -91,7 +92,7 @@ impl AgentTask {
         let change = local::set_check_result(&mut self.local, id, status, output);
         if CheckChange::Confirmed <= change {
             self.tracker.record_status(id, status, self.clock.now());
-            self.schedule_persisting_check_states(STATES_WRITE_DELAY);
+            self.schedule_persisting_state(id, STATES_WRITE_DELAY);
         }
         change
     }
@@ -100,6 +101,7 @@ impl AgentTask {
     pub(super) fn expire_ttl_checks(&mut self, now: Now) -> CheckChange {
         let mut change = CheckChange::Unchanged;
         for id in self.tracker.take_expired_ttl_checks(now) {
+            self.schedule_persisting_state(&id, STATES_WRITE_DELAY);
             let Some(check) = self.local.checks.get(&id) else { continue };
             let output = match check.output.as_str() {
                 "" => "TTL expired".to_owned(),
@@ -139,20 +141,6 @@ impl AgentTask {
         self.expire_ttl_checks(now);
     }
 
-    /// Returns the wall-clock expiry time of each unexpired TTL check, for persisting.
-    pub(super) fn ttl_expiry_times(&self) -> BTreeMap<CheckId, Now> {
-        let now = self.clock.now();
-        let wall = wall_time();
-        let deadlines = self.tracker.ttl_deadlines();
-        deadlines.map(|(at, id)| (id.clone(), wall.after(at.since(now)))).collect()
-    }
-
-    /// Schedules a write of the check states within `delay`.
-    pub(super) fn schedule_persisting_check_states(&mut self, delay: Duration) {
-        let due = self.clock.now().after(delay);
-        self.states_due = Some(self.states_due.map_or(due, |before| before.min(due)));
-    }
-
     /// Makes the `LocalView` visible to readers after a check result. If the change also triggers a
     /// catalog sync, returns the view's new sequence number, on which callers can wait.
     pub(super) fn publish_view_after_check_change(
@@ -174,14 +162,17 @@ impl AgentTask {
         }
     }
 
-    /// Re-evaluates the alias checks, and returns whether any changed.
+    /// Re-evaluates the alias checks after a local change, and returns whether any changed.
     pub(super) fn refresh_alias_checks(&mut self) -> bool {
-        let nodes = alias::collect_aliased_remote_nodes(
-            &self.local,
-            &mut self.alias_index,
-            &self.options.node,
-        );
-        if nodes != self.aliased_nodes.0 {
+        let affected = self.alias_index.update(&self.local, &self.options.node);
+        self.reevaluate_alias_checks(&affected)
+    }
+
+    fn reevaluate_alias_checks(&mut self, affected: &AffectedAliases) -> bool {
+        if *affected == AffectedAliases::All
+            && self.alias_index.remote_nodes != self.aliased_nodes.0
+        {
+            let nodes = self.alias_index.remote_nodes.clone();
             let topics: Vec<Topic> = nodes.iter().cloned().map(Topic::Node).collect();
             // Register the waiter before reading the catalog, so that no change is missed in
             // between.
@@ -192,7 +183,7 @@ impl AgentTask {
         let view = self.reader.load();
         let is_changed = alias::reevaluate_alias_checks(
             &mut self.local,
-            &mut self.alias_index,
+            (&self.alias_index, affected),
             &view,
             &self.options.node,
             &mut self.alias_tokens,
@@ -205,7 +196,8 @@ impl AgentTask {
 
     /// Re-evaluates the alias checks after a change of a remote node or of a token.
     pub(super) fn handle_alias_input_change(&mut self) {
-        if self.refresh_alias_checks() {
+        self.alias_index.update(&self.local, &self.options.node);
+        if self.reevaluate_alias_checks(&AffectedAliases::All) {
             self.publish_local_view(PublishTo::Catalog);
         }
     }

@@ -86,35 +86,27 @@ impl AgentTask {
         }
     }
 
-    /// Returns the latest run of each periodic check, for persisting.
-    pub(super) fn last_runs(&self) -> BTreeMap<CheckId, PersistedRun> {
-        let runs = self.tracker.last_results().filter_map(|(id, at, streak)| {
-            let check = self.local.checks.get(id)?;
-            let phase = check.life.phase;
-            let owner = check.definition.service_id.as_ref();
-            let is_returning =
-                phase == Phase::Returning || (check.is_retrying() && check.has_passed_before);
-            let at = match phase {
-                _ if is_returning => Now(0),
-                Phase::Settled => at,
-                Phase::Starting | Phase::Added => return None,
-                Phase::Moved | Phase::Returning | Phase::Unknown => Now(0),
-            };
-            Some((
-                id.clone(),
-                PersistedRun {
-                    at,
-                    boot_id: self.boot_id.clone(),
-                    streak,
-                    // An empty endpoint matches none, so that a restart repeats the move.
-                    endpoint: (phase == Phase::Moved)
-                        .then(String::new)
-                        .or_else(|| self.endpoint_of(id)),
-                    is_returning: is_returning || is_in_local_maintenance(&self.local, owner),
-                },
-            ))
-        });
-        runs.collect()
+    /// Returns the latest run of a periodic check, for persisting.
+    pub(super) fn last_run(&self, check: &LocalCheck) -> Option<PersistedRun> {
+        let CheckDefinition { id, service_id, .. } = &*check.definition;
+        let (at, streak) = self.tracker.last_result(id)?;
+        let phase = check.life.phase;
+        let is_returning =
+            phase == Phase::Returning || (check.is_retrying() && check.has_passed_before);
+        let at = match phase {
+            _ if is_returning => Now(0),
+            Phase::Settled => at,
+            Phase::Starting | Phase::Added => return None,
+            Phase::Moved | Phase::Returning | Phase::Unknown => Now(0),
+        };
+        Some(PersistedRun {
+            at,
+            boot_id: self.boot_id.clone(),
+            streak,
+            // An empty endpoint matches none, so that a restart repeats the move.
+            endpoint: (phase == Phase::Moved).then(String::new).or_else(|| self.endpoint_of(id)),
+            is_returning: is_returning || is_in_local_maintenance(&self.local, service_id.as_ref()),
+        })
     }
 
     fn endpoint_of(&self, check: &CheckId) -> Option<String> {
@@ -127,14 +119,12 @@ impl AgentTask {
         let after = self.local.clone();
         let now = self.clock.now();
         self.record_new_addresses(before, now);
-        // These take a scan of all definitions, which the registration of an instance must not.
+        // This takes a scan of all definitions, which the registration of an instance must not.
         let guards = LazyCell::new(|| find_primary_guards(&after));
-        let failing = LazyCell::new(|| find_failing_owners(before));
-        let periodic_health = LazyCell::new(|| find_periodic_health(before));
         let mut ended = CheckOwners::new();
-        for (_, old, new) in diff_maps(&before.checks, &after.checks) {
+        for (id, old, new) in diff_maps(&before.checks, &after.checks) {
             // Otherwise a crash would restore the saved state of an earlier check with this ID.
-            self.schedule_persisting_check_states(STATES_WRITE_DELAY);
+            self.schedule_persisting_state(id, STATES_WRITE_DELAY);
             let [old, new] = [old, new].map(|check| check.map(|it| &it.definition));
             let Some(new) = new else {
                 let maintenance = old.filter(|it| it.probe == Probe::Maintenance);
@@ -151,8 +141,9 @@ impl AgentTask {
             let has_moved = recent.is_some_and(|it| it.is_move);
             // A check that gets another ID in a move takes over the result for the old address.
             let is_renamed = old.is_none() && is_periodic_check_of_moved(before, &after, new);
-            let inherited = id.filter(|_| is_renamed).and_then(|id| periodic_health.get(id));
-            let inherited = inherited.copied().filter(|it| *it != Critical);
+            let inherited =
+                id.filter(|_| is_renamed).and_then(|id| find_periodic_health(before, id));
+            let inherited = inherited.filter(|it| *it != Critical);
             if let Some(status) =
                 inherited.filter(|_| new.initial_status.is_none_or(|it| it == Critical))
             {
@@ -164,7 +155,9 @@ impl AgentTask {
                 Some(_) if is_healthy_move(before, &after, new) => StartEvent::MovedWhileHealthy,
                 _ if has_moved && old.is_none_or(|it| it.probe != new.probe) => StartEvent::Moved,
                 Some(_) => StartEvent::Changed,
-                None if is_young || (id.is_some() && failing.contains(owner)) => StartEvent::New,
+                None if is_young || id.is_some_and(|id| has_failing_check(before, id)) => {
+                    StartEvent::New
+                }
                 None => StartEvent::Added,
             };
             let is_primary = id
@@ -261,7 +254,7 @@ impl AgentTask {
         // A crash would now expose the old result, if the cluster has stored the maintenance.
         let is_urgent = event == StartEvent::MaintenanceEnded;
         let delay = if is_urgent { Duration::ZERO } else { STATES_WRITE_DELAY };
-        self.schedule_persisting_check_states(delay);
+        self.schedule_persisting_state(id, delay);
         let output = match (event, life.phase) {
             (StartEvent::Expired, _) if !self.local.discard_check_output => EXPIRED_OUTPUT,
             (StartEvent::Expired, _) | (StartEvent::Moved, Phase::Moved) => "",
@@ -321,23 +314,16 @@ fn valid_status(check: &LocalCheck) -> HealthStatus {
     if check.life.phase == Phase::Added { Critical } else { check.effective_status() }
 }
 
-/// Returns the worst status among the periodic checks of each instance that has any.
-fn find_periodic_health(local: &LocalView) -> BTreeMap<&ServiceId, HealthStatus> {
-    let mut health = BTreeMap::new();
-    for check in local.checks.values().filter(|it| it.definition.probe.timing().is_some()) {
-        if let Some(id) = &check.definition.service_id {
-            let worst = health.entry(id).or_insert(HealthStatus::Passing);
-            *worst = HealthStatus::worst([*worst, valid_status(check)]);
-        }
-    }
-    health
+/// Returns the worst status among the periodic checks of an instance, if it has any.
+fn find_periodic_health(local: &LocalView, id: &ServiceId) -> Option<HealthStatus> {
+    let periodic = local.checks_of(Some(id)).filter(|it| it.definition.probe.timing().is_some());
+    periodic.map(|check| valid_status(check)).max()
 }
 
-fn find_failing_owners(local: &LocalView) -> CheckOwners {
-    let failing = local.checks.values().filter(|it| {
+fn has_failing_check(local: &LocalView, id: &ServiceId) -> bool {
+    local.checks_of(Some(id)).any(|it| {
         it.status == Critical && !it.life.is_pending() && it.definition.probe != Probe::Maintenance
-    });
-    failing.map(|it| it.definition.service_id.clone()).collect()
+    })
 }
 
 /// A check that follows its instance within this time counts as part of the same registration.

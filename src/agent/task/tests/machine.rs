@@ -62,12 +62,13 @@ impl Machine {
     }
 
     pub(super) async fn restart_now(&mut self, downtime_s: u64, edit: fn(&mut Value)) {
-        let path = self.dir.path().join("agent/states.json");
-        let mut states: Value = serde_json::from_slice(&fs::read(&path).unwrap()).unwrap();
+        let root = self.dir.path().join("agent");
+        let mut states =
+            serde_json::json!({"version": 1, "kept": crate::store::states::load(&root)});
         self.harness.stop.cancel();
         self.harness.agent.wait_until_stopped().await;
         edit(&mut states["kept"]);
-        fs::write(path, states.to_string()).unwrap();
+        fs::write(root.join("states.json"), states.to_string()).unwrap();
         advance_time(seconds(downtime_s)).await;
         let setup = HarnessOptions {
             data_dir: Some(self.dir.path()),

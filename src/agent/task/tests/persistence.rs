@@ -67,11 +67,32 @@ async fn check_state_is_persisted_soon_after_change() {
     assert!(elapsed < seconds(1) / 2, "{elapsed:?}");
     let text = fs::read_to_string(states).unwrap();
     let (prefix, until) = text.split_once(r#","until":"#).unwrap();
-    check(prefix, &expect![[r#"{"version":1,"kept":{"c":{"status":"warning","output":"hm""#]]);
+    assert!(prefix.ends_with(r#""kept":{"c":{"status":"warning","output":"hm""#), "{prefix}");
     let until = Now(until.trim_end_matches('}').parse().unwrap());
     let remaining = until.since(wall_time());
     assert!(seconds(60) < remaining && remaining <= seconds(99), "{remaining:?}");
     harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn status_change_writes_only_the_state_of_its_check() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().join("agent");
+    let harness = AgentHarness::start(HarnessOptions {
+        data_dir: Some(dir.path()),
+        ..HarnessOptions::default()
+    });
+    let checks = (0..50).map(|number| ttl_check(&format!("c{number}"), 999)).collect();
+    harness.agent.register_service(service("web", checks), false).await.unwrap();
+    harness.wait_until("written", |_| root.join("states.json").exists()).await;
+    let all = fs::read(root.join("states.json")).unwrap();
+    harness.agent.update_ttl(&check_id("c7"), HealthStatus::Warning, String::new()).await.unwrap();
+    let is_stored = || crate::store::states::load(&root)["c7"].status == HealthStatus::Warning;
+    harness.wait_until("appended", |_| is_stored()).await;
+    assert_eq!(fs::read(root.join("states.json")).unwrap(), all);
+    assert!(fs::read(root.join("states.journal")).unwrap().len() < 200);
+    harness.shutdown().await;
+    assert!(is_stored() && !root.join("states.journal").exists());
 }
 
 #[tokio::test(start_paused = true)]

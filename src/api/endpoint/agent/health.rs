@@ -74,7 +74,7 @@ pub(crate) async fn get_health_by_name(api: Api, call: ApiCall) -> Result<Respon
     let local = api.services.agent.local();
     let wanted = ServiceName::new(&name).ok();
     deny_unless(wanted.as_ref().is_none_or(|name| call.acl.can_read_service(name)))?;
-    let matching = local.services.values().filter(|s| Some(&s.definition.name) == wanted.as_ref());
+    let matching = wanted.into_iter().flat_map(|name| local.services_named(name));
     let evaluated =
         matching.map(|service| evaluate_service_health(&local, service, &api.options, &call.acl));
     let (statuses, health): (Vec<AggregatedStatus>, Vec<_>) = evaluated.unzip();
@@ -97,11 +97,9 @@ fn evaluate_service_health<'a>(
     options: &'a ApiOptions,
     acl: &Authorizer,
 ) -> (AggregatedStatus, LocalHealthJson<'a>) {
-    let id = &service.definition.id;
-    let applies =
-        |service_id: Option<&ServiceId>| service_id.is_none_or(|service_id| service_id == id);
-    let checks: Vec<_> =
-        local.checks.values().filter(|c| applies(c.definition.service_id.as_ref())).collect();
+    let own = local.checks_of(Some(&service.definition.id));
+    let mut checks: Vec<_> = local.checks_of(None).chain(own).collect();
+    checks.sort_by_key(|check| &check.definition.id);
     let in_maintenance = checks.iter().any(|check| {
         let id = check.definition.id.as_str();
         is_maintenance_id(id)
