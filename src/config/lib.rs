@@ -83,7 +83,8 @@ pub use self::definition::consul_dir::{describe_skipped_consul_files, read_consu
 pub use self::definition::mesh::{MeshError, parse_service_mesh_config};
 pub use self::definition::probe::probe_to_json;
 pub use self::dns::signing::{SignedZones, SigningConfig};
-pub use self::dns::zones::{LoadedZones, RejectedZone, load_zone, load_zones};
+pub use self::dns::zone_cache::{ZoneCache, load_zone};
+pub use self::dns::zones::{LoadedZones, RejectedZone, load_zones, reload_zones};
 pub use self::error::{ConfigError, ConfigLoadError, SourceLocation};
 pub use self::kubernetes::KubernetesConfig;
 pub use self::log::{LogLevel, LogPath, LogRotation, LogSettings, SyslogFacility};

@@ -104,7 +104,7 @@ pub(crate) fn run(
     }
     if flags.diff {
         let mut outline = loaded.as_ref().map_or_default(|it| it.outline.clone());
-        outline.add_zones(zones.zones.iter().map(|(_, zone)| zone), &signed);
+        outline.add_zones(zones.zones.iter().map(|(_, zone)| &**zone), &signed);
         let client = AgentClient::new(&flags.client, output)?;
         let mut running: ConfigOutline = client.fetch_json(&reload::config_summary_request())?;
         running.retain_settings_or_zones(loaded.is_some(), zones_dir.is_some());

@@ -2,4 +2,5 @@
 
 pub(crate) mod primary;
 pub(crate) mod signing;
+pub(crate) mod zone_cache;
 pub(crate) mod zones;

@@ -2,31 +2,32 @@
 //! affect the others.
 
 use fs_err as fs;
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use lictor_base::model::config::forward::ForwardConfig;
-use lictor_base::model::limits::{CONFIG_FILES_MAX, ZONE_BYTES_MAX};
-use lictor_dns::zone::{
-    self, AnomalyReport, IncludeResolver, IncludedFile, ParsedZone, StaticZone, ZoneParseError,
-};
+use lictor_base::model::limits::CONFIG_FILES_MAX;
+use lictor_dns::zone::{self, AnomalyReport, StaticZone, ZoneParseError};
 
+use crate::dns::zone_cache::ZoneCache;
 use crate::error::ConfigError;
-use crate::sources::{file_location, io_error, read_file_bounded};
+use crate::sources::{file_location, io_error};
 
 /// The result of loading a directory of zone files.
 #[derive(Clone, Debug, Default)]
 pub struct LoadedZones {
     /// The valid zones and their files, in file name order.
-    pub zones: Vec<(PathBuf, StaticZone)>,
+    pub zones: Vec<(PathBuf, Arc<StaticZone>)>,
     pub rejected: Vec<RejectedZone>,
     /// Errors for zones in `dns_signing` that have no valid file.
     pub signing_errors: Vec<ConfigError>,
     /// Warnings for all files, including rejected ones.
     pub warnings: Vec<ConfigError>,
+    /// The input for the next [`reload_zones`].
+    pub cache: ZoneCache,
     pub(crate) is_unlisted: bool,
 }
 
@@ -74,16 +75,11 @@ impl LoadedZones {
         self,
         previous: &[(PathBuf, Arc<StaticZone>)],
     ) -> Vec<(PathBuf, Arc<StaticZone>)> {
-        let Self { zones, rejected, .. } = self;
-        let mut all: Vec<(PathBuf, Arc<StaticZone>)> =
-            zones.into_iter().map(|(path, zone)| (path, Arc::new(zone))).collect();
+        let Self { zones: mut all, rejected, is_unlisted, .. } = self;
+        let rejected: HashSet<_> = rejected.iter().map(|it| &it.path).collect();
+        let mut apexes: HashSet<_> = all.iter().map(|(_, zone)| zone.apex().clone()).collect();
         for (path, zone) in previous {
-            // If the zone directory itself could not be read, treat every file in it as failed, so
-            // that all previous zones are kept.
-            let is_rejected =
-                rejected.iter().any(|it| it.path == *path || path.parent() == Some(&*it.path));
-            let is_replaced = all.iter().any(|(_, other)| other.apex() == zone.apex());
-            if is_rejected && !is_replaced {
+            if (is_unlisted || rejected.contains(path)) && apexes.insert(zone.apex().clone()) {
                 all.push((path.clone(), Arc::clone(zone)));
             }
         }
@@ -96,6 +92,12 @@ impl LoadedZones {
 /// A file's origin is derived from its name until it sets `$ORIGIN`.
 #[must_use]
 pub fn load_zones(dir: &Path) -> LoadedZones {
+    reload_zones(dir, &ZoneCache::default())
+}
+
+/// Like [`load_zones`], but takes the unchanged zones from an earlier load.
+#[must_use]
+pub fn reload_zones(dir: &Path, previous: &ZoneCache) -> LoadedZones {
     let mut loaded = LoadedZones::default();
     let paths = match list_zone_files(dir) {
         Ok(ZoneFileListing { zones, misnamed }) => {
@@ -119,10 +121,11 @@ pub fn load_zones(dir: &Path) -> LoadedZones {
     let mut files_by_apex = HashMap::new();
     let mut odd_records = AnomalyReport::default();
     for path in paths {
-        match load_zone(&path) {
-            Ok(ParsedZone { zone, warnings, anomalies: odd }) => {
-                loaded.warnings.extend(warnings);
-                odd_records.merge(odd);
+        match loaded.cache.load(&path, previous) {
+            Ok(file) => {
+                let zone = Arc::clone(&file.zone);
+                loaded.warnings.extend_from_slice(&file.warnings);
+                odd_records.merge(file.anomalies.clone());
                 match files_by_apex.entry(zone.apex().clone()) {
                     Entry::Vacant(slot) => {
                         slot.insert(path.clone());
@@ -155,25 +158,6 @@ pub fn load_zones(dir: &Path) -> LoadedZones {
     // Report anomalous records once for all zones, instead of once per zone.
     loaded.warnings.extend(odd_records.warnings());
     loaded
-}
-
-/// Loads one zone file and the files that it includes.
-///
-/// # Errors
-/// Returns a [`ZoneParseError`] with all errors if the file is invalid or cannot be read.
-pub fn load_zone(path: &Path) -> Result<ParsedZone, ZoneParseError> {
-    let name = path.display().to_string();
-    let origin = path.file_name().and_then(|name| name.to_str()).and_then(origin_from_file_name);
-    let origin = origin.and_then(zone::parse_zone_name);
-    let bytes = read_file_bounded(path, &Arc::from(name.as_str()), zone_file_bytes_max()).map_err(
-        |error| ZoneParseError {
-            apex: origin.clone().map(Box::new),
-            errors: vec![error],
-            warnings: Vec::new(),
-            anomalies: AnomalyReport::default(),
-        },
-    )?;
-    zone::parse_zone_file(&name, &bytes, origin.as_ref(), &mut DiskIncludes)
 }
 
 /// The zone files in a directory, sorted by name.
@@ -220,7 +204,7 @@ fn zone_from_file_name(file: &str) -> Option<&str> {
 
 /// Returns the zone name that a file name implies, as the default `$ORIGIN`. Returns `None` for a
 /// numeric name such as `db.192`, which is only shorthand for a reverse zone.
-fn origin_from_file_name(file: &str) -> Option<&str> {
+pub(super) fn origin_from_file_name(file: &str) -> Option<&str> {
     let is_number = |zone: &str| zone.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     file.strip_suffix(".zone").or_else(|| zone_from_file_name(file).filter(|zone| !is_number(zone)))
 }
@@ -234,27 +218,6 @@ fn has_soa_near_start(path: &Path) -> bool {
             .is_ok();
     let mut words = start.split(u8::is_ascii_whitespace);
     is_read && words.any(|word| word.eq_ignore_ascii_case(b"SOA"))
-}
-
-/// Resolves `$INCLUDE` from disk. Relative paths are relative to the including file.
-struct DiskIncludes;
-
-impl IncludeResolver for DiskIncludes {
-    fn read(&mut self, path: &str, from: &str) -> Result<IncludedFile, String> {
-        let path = Path::new(from).parent().unwrap_or(Path::new("")).join(path);
-        // Remove `.` components, so that the same file always gets the same name.
-        let path: PathBuf = path.components().collect();
-        let name = path.display().to_string();
-        match read_file_bounded(&path, &Arc::from(name.as_str()), zone_file_bytes_max()) {
-            Ok(bytes) => Ok(IncludedFile { name, bytes }),
-            Err(error) => Err(error.message),
-        }
-    }
-}
-
-/// Returns the size limit of a zone file, which equals the size limit of a whole zone.
-fn zone_file_bytes_max() -> u64 {
-    u64::try_from(ZONE_BYTES_MAX).unwrap_or(u64::MAX)
 }
 
 /// Suffixes of include files, and of files that editors, package managers and name servers leave

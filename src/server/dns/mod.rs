@@ -66,7 +66,7 @@ use crate::dns::stream::StreamServer;
 pub use crate::dns::stream::serve_single_connection;
 pub(crate) use crate::dns::stream::{DnsStreamService, EncryptedListener, QuicListener};
 use crate::dns::udp::{UdpSockets, UdpThreads};
-use crate::dns::zone_files::ZoneFiles;
+pub(crate) use crate::dns::zone_files::ZoneFiles;
 use crate::process::open_files::OpenFileBudget;
 use crate::sockets::SocketHandover;
 use crate::{ServerError, clock};

@@ -1,7 +1,7 @@
 //! Loads a directory of zone files and keeps their signatures current. A zone whose file is broken,
 //! or cannot be signed, keeps its last good version. Without one, its names get SERVFAIL.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,10 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::time::Now;
 use lictor_base::supervise::spawn_blocking;
-use lictor_config::{Config, ConfigChange, ConfigOutline, LoadedZones, SignedZones, SigningConfig};
+use lictor_config::{
+    Config, ConfigChange, ConfigOutline, LoadedZones, SignedZones, SigningConfig, ZoneCache,
+    reload_zones,
+};
 use lictor_dns::signer::{SIGNATURE_VALIDITY, SignedZone};
 use lictor_dns::zone::{StaticZone, ZoneSet};
 
@@ -21,6 +24,7 @@ use lictor_dns::zone::{StaticZone, ZoneSet};
 pub(crate) struct ZoneFiles {
     /// The zones as their files define them, each with the path of its file. Sorted by file name.
     zones: Vec<(PathBuf, Arc<StaticZone>)>,
+    cache: ZoneCache,
     /// The signed versions, which are served instead.
     signed: SignedZones,
     /// The number of zones in `dns_signing`, or `None` if it has been empty since the start.
@@ -64,7 +68,8 @@ impl ZoneFiles {
             return Self { signing_count, ..Self::default() };
         }
         self.update_on_blocking_thread(move |previous| {
-            let mut loaded = dir.as_deref().map_or_default(lictor_config::load_zones);
+            let mut loaded =
+                dir.as_deref().map_or_default(|dir| reload_zones(dir, &previous.cache));
             loaded.warn_about_forwarded_zones(&forward);
             if let Some(record) = &record {
                 remember_apexes(&mut loaded, record);
@@ -75,7 +80,7 @@ impl ZoneFiles {
                 return previous.sign_and_merge(&signing, loaded, dir.as_deref(), now);
             }
             let others = loaded.zones.iter().filter(|(_, zone)| !signing.has_zone(zone));
-            let zones = others.map(|(path, zone)| (path.clone(), Arc::new(zone.clone()))).collect();
+            let zones = others.cloned().collect();
             tracing::info!("signing zones in the background");
             let rejected_apexes = rejected_apexes(&loaded);
             let unsigned = Some(Arc::new((signing, loaded)));
@@ -100,10 +105,13 @@ impl ZoneFiles {
         let load_problems = self.describe_errors(&loaded, &signed);
         let warnings = loaded.warnings.iter().map(ToString::to_string).collect();
         let rejected_apexes = rejected_apexes(&loaded);
+        let cache = std::mem::take(&mut loaded.cache);
+        let valid_count = loaded.zones.len();
         let zones = loaded.merge_keeping_last_valid_zones(&self.zones);
         let signing_count = self.signing_count;
         let mut files = Self {
             zones,
+            cache,
             signed,
             signing_count,
             rejected_apexes,
@@ -112,7 +120,7 @@ impl ZoneFiles {
             load_problems,
             ..Self::default()
         };
-        files.carry_over_unsigned_zones(self);
+        files.carry_over_unsigned_zones(self, valid_count);
         files
     }
 
@@ -205,9 +213,15 @@ impl ZoneFiles {
         DnsConfig { invalid_zones, ..config.to_dns_config(node) }
     }
 
-    /// Adds the zones as their files define them, and their keys.
-    pub(crate) fn add_to_outline(&self, outline: &mut ConfigOutline) {
-        outline.add_zones(self.zones.iter().map(|(_, zone)| &**zone), &self.signed);
+    /// Adds the zones as their files define them, and their keys. It omits the unsigned zones that
+    /// are the same in `other`, because a comparison with that need not visit their records.
+    pub(crate) fn add_to_outline(&self, outline: &mut ConfigOutline, other: &Self) {
+        let shared: HashSet<_> = other.zones.iter().map(|(_, zone)| Arc::as_ptr(zone)).collect();
+        let is_signed = |apex: String| [self, other].iter().any(|it| it.signed.contains_key(&apex));
+        let zones = self.zones.iter().map(|(_, zone)| zone);
+        let zones =
+            zones.filter(|it| !shared.contains(&Arc::as_ptr(it)) || is_signed(it.folded_apex()));
+        outline.add_zones(zones.map(AsRef::as_ref), &self.signed);
     }
 
     /// Returns an entry for each zone that the last load rejected.
@@ -216,15 +230,16 @@ impl ZoneFiles {
     }
 
     /// Handles the zones that were signed in `previous` and have left `dns_signing`. One whose file
-    /// is now broken stays signed, because its last good version is the signed one.
-    fn carry_over_unsigned_zones(&mut self, previous: &Self) {
-        for (_, zone) in &self.zones {
+    /// is now broken stays signed, because its last good version is the signed one. Such zones follow
+    /// the first `valid_count`.
+    fn carry_over_unsigned_zones(&mut self, previous: &Self, valid_count: usize) {
+        for (position, (_, zone)) in self.zones.iter().enumerate() {
             let apex = zone.folded_apex();
             let Some(signed) = previous.signed.get(&apex) else { continue };
             if self.signed.contains_key(&apex) {
                 continue;
             }
-            if previous.zones.iter().any(|(_, old)| Arc::ptr_eq(old, zone)) {
+            if position >= valid_count {
                 self.signed.insert(apex, signed.clone());
             } else if !signed.is_older_than(zone) {
                 tracing::warn!(

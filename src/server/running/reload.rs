@@ -17,6 +17,7 @@ use lictor_config::{
 };
 
 use crate::address::{AddressMove, match_templates};
+use crate::dns::ZoneFiles;
 use crate::process::notify;
 use crate::running::RunningAgent;
 use crate::start::settings;
@@ -58,8 +59,8 @@ impl RunningAgent {
             return Ok(ReloadOutcome { changes: Vec::new(), warnings });
         };
         let diff = move || {
-            old_zones.add_to_outline(&mut before);
-            new_zones.add_to_outline(&mut after);
+            old_zones.add_to_outline(&mut before, &new_zones);
+            new_zones.add_to_outline(&mut after, &old_zones);
             let mut changes = before.diff(&after);
             changes.extend(new_zones.rejections());
             ReloadOutcome { changes, warnings }
@@ -163,7 +164,7 @@ impl RunningAgent {
             outline.reload_rules = Some(ReloadRules { allows_scripts, defining_files });
             let zones = self.dns.zone_files.clone();
             let add_zones = move || {
-                zones.add_to_outline(&mut outline);
+                zones.add_to_outline(&mut outline, &ZoneFiles::default());
                 outline
             };
             return spawn_blocking(add_zones).await.map_err(|error| error.to_string());
@@ -244,7 +245,7 @@ fn summarize_config_files(
         return Err(ConfigLoadError { errors: loaded.errors().cloned().collect() }.to_string());
     }
     outline.warnings.extend(loaded.warnings.iter().map(ToString::to_string));
-    outline.add_zones(loaded.zones.iter().map(|(_, zone)| zone), &signed);
+    outline.add_zones(loaded.zones.iter().map(|(_, zone)| &**zone), &signed);
     Ok((config, outline))
 }
 
