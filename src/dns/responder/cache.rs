@@ -119,7 +119,8 @@ pub(super) enum CachedAnswer {
     Encoded(EncodedAnswer),
     /// The SOA record changes with the whole catalog, so it is in [`SharedDenials`].
     NoData(DenialKey),
-    UnknownService(DenialKey),
+    /// The denial of a service that does not exist, or that has no matching instance.
+    NxDomain(DenialKey, NxDomainReason),
 }
 
 struct AnswerCacheEntry {
@@ -146,7 +147,7 @@ impl AnswerCacheEntry {
         let age_max = match (&self.dependency, &self.answer) {
             (CacheDependency::Recursor(_), _) => REUSE_TIME,
             (_, CachedAnswer::Encoded(encoded)) if encoded.is_sampled => DNS_SAMPLE_AGE_MAX,
-            (_, CachedAnswer::UnknownService(_)) => UNKNOWN_SERVICE_AGE_MAX,
+            (_, CachedAnswer::NxDomain(..)) => NXDOMAIN_AGE_MAX,
             _ => return false,
         };
         now < self.created_at || age_max <= now.since(self.created_at)
@@ -234,9 +235,9 @@ impl AnswerCache {
         let encoded = match &cached.answer {
             CachedAnswer::Encoded(encoded) => encoded,
             CachedAnswer::NoData(key) => self.denials.get(*key, view)?,
-            CachedAnswer::UnknownService(key) => {
+            CachedAnswer::NxDomain(key, reason) => {
                 let encoded = self.denials.get(*key, view)?;
-                encoded.ede = Some(ExtendedErrorKind::NxDomain(NxDomainReason::UnknownService));
+                encoded.ede = Some(ExtendedErrorKind::NxDomain(*reason));
                 encoded
             }
         };
@@ -256,9 +257,14 @@ impl AnswerCache {
         let encoded = self.denials.get(key, context.view)?;
         encoded.ede = Some(ExtendedErrorKind::NxDomain(reason));
         let written = write(encoded);
-        if let (NxDomainReason::UnknownService, NameKind::Service(lookup)) = (reason, &target.kind)
+        if let NameKind::Service(lookup) = &target.kind
+            && let NxDomainReason::UnknownService
+            | NxDomainReason::UnknownTag { .. }
+            | NxDomainReason::UnknownPort { .. }
+            | NxDomainReason::Unhealthy(_) = reason
         {
-            self.insert_unknown_service(question, &lookup.name, key, context);
+            let denial = CachedAnswer::NxDomain(key, reason);
+            self.insert_service_denial(question, &lookup.name, denial, context);
         }
         Some(written)
     }
@@ -303,11 +309,11 @@ impl AnswerCache {
 
     /// Caches the denial of a service if the question is a repetition, as search lists cause. Such
     /// entries use only spare capacity, so that they displace no other answer.
-    fn insert_unknown_service(
+    fn insert_service_denial(
         &mut self,
         question: &QuestionSection<'_>,
         service: &str,
-        key: DenialKey,
+        denial: CachedAnswer,
         context: &QueryContext<'_>,
     ) {
         // A client agent asks a server each time.
@@ -320,7 +326,7 @@ impl AnswerCache {
             let revision = context.view.service_revision(service.folded());
             let name = Some(LookupName::new(service.clone(), false));
             let dependency = CacheDependency::Service(service, revision);
-            self.insert(question, (CachedAnswer::UnknownService(key), name), dependency, context);
+            self.insert(question, (denial, name), dependency, context);
         }
     }
 
@@ -503,7 +509,7 @@ impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
             + key.name.len()
             + match &cached.answer {
                 CachedAnswer::Encoded(encoded) => encoded.memory_bytes(),
-                CachedAnswer::NoData(_) | CachedAnswer::UnknownService(_) => 0,
+                CachedAnswer::NoData(_) | CachedAnswer::NxDomain(..) => 0,
             };
         u64::try_from(bytes).unwrap_or(u64::MAX)
     }
@@ -512,8 +518,8 @@ impl Weighter<CacheKey, AnswerCacheEntry> for EntryWeighter {
 /// Below the resolution of a TTL.
 const REUSE_TIME: Duration = Duration::from_millis(500);
 
-/// No change of the catalog would remove such an entry.
-const UNKNOWN_SERVICE_AGE_MAX: Duration = Duration::from_secs(60);
+/// No change of the catalog would remove the entry of an unknown service.
+const NXDOMAIN_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The size of the answer caches of all threads.
 static TOTAL_BYTES: AtomicU64 = AtomicU64::new(0);

@@ -323,6 +323,12 @@ fn only_repeated_unknown_services_are_cached_until_they_are_registered() {
     }
     assert_eq!(ask("web.service.consul", &without), (denial, 1));
     assert!(ask("web.service.consul", &with_service).0.starts_with("status NOERROR"));
+    let (denial, count) = ask("absent.web.service.consul", &with_service);
+    for _ in 0..3 {
+        assert_eq!(ask("absent.web.service.consul", &with_service).0, denial);
+    }
+    assert_eq!(ask("absent.web.service.consul", &with_service).1, count + 1);
+    assert_ne!(ask("absent.web.service.consul", &view_with_instances(2)).0, denial);
 }
 
 #[test]
