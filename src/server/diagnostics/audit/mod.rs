@@ -136,7 +136,7 @@ impl AuditLog {
         let can_write = self.can_write();
         let result = self.update(move |store| {
             let mut is_filtered = false;
-            let report = store.read(&query, clock::now(), |record| {
+            let report = store.read(&query, clock::now(), acl.allows_all(), |record| {
                 let is_visible = acl.can_read_audited_change(&record.change);
                 is_filtered |= !is_visible;
                 is_visible

@@ -12,6 +12,7 @@ use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::report::audit::AuditRecord;
 use lictor_base::model::time::Now;
 use lictor_state::audit::{AuditCategory, RecordSummary};
+use regex::bytes::Regex;
 
 pub(super) struct SegmentedLog {
     pub(super) category: AuditCategory,
@@ -26,11 +27,14 @@ pub(super) struct SegmentedLog {
     is_loaded: bool,
 }
 
+#[derive(Default)]
 pub(super) struct Segment {
     path: Option<PathBuf>,
     pub(super) summary: RecordSummary,
     saved_bytes: u64,
     unsaved: Vec<u8>,
+    /// Covers the saved and the unsaved bytes.
+    checksum: crc32fast::Hasher,
 }
 
 impl SegmentedLog {
@@ -60,7 +64,10 @@ impl SegmentedLog {
             let unsaved = Vec::from_iter(lines.last().filter(|it| **it != b'\n').map(|_| b'\n'));
             let path = Some((*path).clone());
             let saved_bytes = lines.len() as u64;
-            loaded.push_back(Segment { path, summary, saved_bytes, unsaved });
+            let mut checksum = crc32fast::Hasher::new();
+            checksum.update(&lines);
+            checksum.update(&unsaved);
+            loaded.push_back(Segment { path, summary, saved_bytes, unsaved, checksum });
         }
         self.next_number = files.last().map_or(1, |(number, _)| number.saturating_add(1));
         self.is_loaded = true;
@@ -77,21 +84,15 @@ impl SegmentedLog {
                 && record.time.0.since(it.summary.first) < span_max
         };
         if !self.segments.back().is_some_and(has_space) {
-            let summary = RecordSummary::default();
-            self.segments.push_back(Segment {
-                path: None,
-                summary,
-                saved_bytes: 0,
-                unsaved: vec![],
-            });
+            self.segments.push_back(Segment::default());
         }
         let Some(segment) = self.segments.back_mut() else { return };
-        let before = segment.bytes();
-        // Writing to a `Vec` cannot fail.
-        let _ = serde_json::to_writer(&mut segment.unsaved, record);
-        segment.unsaved.push(b'\n');
+        let mut line = serde_json::to_vec(record).unwrap_or_default();
+        line.push(b'\n');
+        segment.checksum.update(&line);
+        segment.unsaved.extend(&line);
         segment.summary.add(record);
-        self.bytes += segment.bytes() - before;
+        self.bytes += line.len() as u64;
     }
 
     /// Deletes the oldest segment if the log is too large, or if all its records are before `cutoff`.
@@ -130,15 +131,30 @@ impl SegmentedLog {
 
 impl Segment {
     /// Passes each record to `visit` with the length of its line. Returns the number of changes that
-    /// could not be read.
-    pub(super) fn read(&self, mut visit: impl FnMut(AuditRecord, usize)) -> u64 {
+    /// could not be read. It may skip the lines that do not match `hint`.
+    pub(super) fn read(
+        &self,
+        hint: Option<&Regex>,
+        mut visit: impl FnMut(AuditRecord, usize),
+    ) -> u64 {
         let mut lines = Vec::new();
         if let Some(Ok(file)) = self.path.as_ref().map(fs_err::File::open) {
             // The returned count reveals an error.
             let _ = file.take(self.saved_bytes).read_to_end(&mut lines);
         }
+        let mut checksum = crc32fast::Hasher::new();
+        checksum.update(&lines);
+        checksum.update(&self.unsaved);
         lines.push(b'\n');
         lines.extend(&self.unsaved);
+        // Only a damaged segment needs a count of all its records.
+        if let Some(hint) = hint.filter(|_| checksum.finalize() == self.checksum.clone().finalize())
+        {
+            for line in lines.split(|byte| *byte == b'\n').filter(|line| hint.is_match(line)) {
+                parse_lines(line).for_each(|(record, bytes)| visit(record, bytes));
+            }
+            return 0;
+        }
         let mut missing = self.summary.count;
         for (record, bytes) in parse_lines(&lines) {
             missing = missing.saturating_sub(record.count);

@@ -79,7 +79,7 @@ fn pages_return_each_record_once() {
     let mut pages = 0;
     let mut targets = Vec::new();
     loop {
-        let page = store.read(&query, second(2_000), |_| true);
+        let page = store.read(&query, second(2_000), true, |_| true);
         targets.extend(page.records.into_iter().map(|it| it.change.target));
         pages += 1;
         let Some(Rfc3339Time(until)) = page.next_until else { break };
@@ -89,6 +89,29 @@ fn pages_return_each_record_once() {
     targets.sort();
     targets.dedup();
     assert_eq!((pages, count, targets.len()), (3, 8_000, 8_000));
+}
+
+#[test]
+fn search_for_a_key_parses_only_the_lines_that_can_match() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut store = open(dir.path(), 64, 0);
+    let change = AuditedChange::new(AuditKind::Key, AuditedChange::DELETE_TREE, "a");
+    add(&mut store, Keys, [record("a\"(b/c", 1), AuditRecord { change, ..record("", 2) }]);
+    add(&mut store, Keys, (0..100).map(|it| record(&format!("other/{it}"), 3)));
+    store.save(true).unwrap();
+    let query = AuditQuery { key_prefix: Some("a\"(b".to_owned()), ..AuditQuery::default() };
+    let mut search = |sees_all| {
+        let mut parsed = 0;
+        let report = store.read(&query, second(4), sees_all, |_| {
+            parsed += 1;
+            true
+        });
+        (report.records.len(), parsed, report.gaps.iter().find_map(|it| it.count))
+    };
+    assert_eq!([search(true), search(false)], [(2, 2, None), (2, 102, None)]);
+    let path = dir.path().join("audit/keys.000001.jsonl");
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("other/99", "\"")).unwrap();
+    assert_eq!(search(true), (2, 101, Some(1)));
 }
 
 #[test]
@@ -210,7 +233,7 @@ fn add(
 }
 
 fn read(store: &mut AuditStore, now: u64) -> AuditReport {
-    AuditReport::merge([store.read(&AuditQuery::default(), second(now), |_| true)])
+    AuditReport::merge([store.read(&AuditQuery::default(), second(now), true, |_| true)])
 }
 
 fn record(key: &str, time: u64) -> AuditRecord {
