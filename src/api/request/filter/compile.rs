@@ -1,11 +1,13 @@
 //! Type-checks the selectors, operators and values of a parsed filter against a schema.
 
 use std::fmt;
+use std::sync::{Arc, LazyLock};
 
 use lictor_base::model::limits::{
     FILTER_PATTERN_BYTES_MAX, FILTER_PATTERN_DEPTH_MAX, FILTER_PATTERNS_MAX,
 };
-use lictor_base::util::pattern::Pattern;
+use lictor_base::util::pattern::{Pattern, PatternError};
+use quick_cache::sync::Cache;
 
 use crate::request::call::parse_bool;
 use crate::request::filter::error::FilterError;
@@ -47,7 +49,7 @@ pub(in crate::request::filter) enum FilterPredicate {
     Contains(String),
     Empty,
     /// The regular expression matches somewhere in the value.
-    Matches(Pattern),
+    Matches(Arc<Pattern>),
 }
 
 impl fmt::Display for CompiledComparison {
@@ -177,11 +179,9 @@ fn compile_predicate(
             | FieldKind::ObjectMap(_)
             | FieldKind::ObjectList(_),
         ) => Ok(FilterPredicate::Empty),
-        (OperatorKind::Matches, FieldKind::Str) => {
-            Pattern::with_depth_max(value, FILTER_PATTERN_BYTES_MAX, FILTER_PATTERN_DEPTH_MAX)
-                .map(FilterPredicate::Matches)
-                .map_err(FilterError::InvalidPattern)
-        }
+        (OperatorKind::Matches, FieldKind::Str) => compile_pattern(value)
+            .map(FilterPredicate::Matches)
+            .map_err(FilterError::InvalidPattern),
         (
             OperatorKind::Equal | OperatorKind::In | OperatorKind::Empty | OperatorKind::Matches,
             _,
@@ -190,6 +190,21 @@ fn compile_predicate(
             selector: selector(),
         }),
     }
+}
+
+/// Compiling a Unicode class such as `\w` takes longer than most requests, and clients repeat their
+/// filters.
+fn compile_pattern(text: &str) -> Result<Arc<Pattern>, PatternError> {
+    static CACHE: LazyLock<Cache<String, Arc<Pattern>>> =
+        LazyLock::new(|| Cache::new(CACHED_PATTERNS_MAX));
+    if let Some(pattern) = CACHE.get(text) {
+        return Ok(pattern);
+    }
+    let pattern =
+        Pattern::with_depth_max(text, FILTER_PATTERN_BYTES_MAX, FILTER_PATTERN_DEPTH_MAX)?;
+    let pattern = Arc::new(pattern);
+    CACHE.insert(text.to_owned(), Arc::clone(&pattern));
+    Ok(pattern)
 }
 
 impl FilterPredicate {
@@ -209,3 +224,5 @@ impl FilterPredicate {
         }
     }
 }
+
+const CACHED_PATTERNS_MAX: usize = 32;
