@@ -15,10 +15,10 @@ use futures_util::future::join_all;
 use hickory_proto::rr::{Name, RecordType};
 use lictor_base::model::limits::FORWARD_TIME_MAX;
 use lictor_base::util::backoff::Backoff;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::forward::attempt::{Attempt, AttemptOutcome};
-use crate::forward::exchange::exchange_with_recursor;
+use crate::forward::exchange::{ExchangeError, exchange_with_recursor};
 use crate::forward::form::{FormMemory, QueryForm};
 use crate::forward::forwarder::ForwarderInner;
 use crate::forward::health::ProbeOutcome;
@@ -184,10 +184,18 @@ async fn is_responding(shared: &ForwarderInner, upstreams: &Upstreams, server: S
     let sent_query = query
         .and_then(|query| wire::encode_query(&query, QueryForm::Plain, QueryEntropy::random()));
     let Ok(sent_query) = sent_query.map(EncodedQuery::without_recursion) else { return false };
-    let timeout = upstreams.config.timeout;
-    let reply =
-        exchange_with_recursor(&shared.sockets, server, &sent_query, QueryTransport::Udp, timeout);
-    reply.await.is_ok_and(|verdict| !matches!(verdict, ReplyVerdict::Wrong(_)))
+    let time_limit = upstreams.config.timeout;
+    let transport = QueryTransport::Udp;
+    let reply = exchange_with_recursor(&shared.sockets, server, &sent_query, transport, time_limit);
+    let verdict = match reply.await {
+        Err(ExchangeError::TimedOut(Some(mut late)))
+            if upstreams.selector.lock().is_slow(server) =>
+        {
+            timeout(time_limit, late.receive()).await.ok().and_then(Result::ok)
+        }
+        reply => reply.ok(),
+    };
+    verdict.is_some_and(|verdict| !matches!(verdict, ReplyVerdict::Wrong(_)))
 }
 
 /// Minimum delay between rounds of probes.

@@ -35,6 +35,8 @@ pub(in crate::forward) enum ScriptedAction {
     /// Simulates an answer that arrives too late: holds it back until the forwarder sends a query
     /// from a new socket, and then sends it to the old socket.
     Late,
+    /// Answers after [`SLOW_DELAY`].
+    Slow,
     /// Sends the answer from a different port.
     Elsewhere,
     WrongId,
@@ -244,6 +246,8 @@ impl ScriptedAnswers {
 }
 
 async fn serve_udp(socket: UdpSocket, script: Arc<ScriptedAnswers>) {
+    let socket = Arc::new(socket);
+    let mut delayed = tokio::task::JoinSet::new();
     let mut late: Vec<(Vec<u8>, SocketAddr)> = Vec::new();
     let mut buffer = vec![0; 4096];
     while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
@@ -261,6 +265,13 @@ async fn serve_udp(socket: UdpSocket, script: Arc<ScriptedAnswers>) {
         for action in script.take_actions_for_query(received) {
             match (action, build_reply(*action, &query)) {
                 (ScriptedAction::Late, Some(bytes)) => late.push((bytes, client)),
+                (ScriptedAction::Slow, Some(bytes)) => {
+                    let socket = Arc::clone(&socket);
+                    delayed.spawn(async move {
+                        tokio::time::sleep(SLOW_DELAY).await;
+                        drop(socket.send_to(&bytes, client).await);
+                    });
+                }
                 (ScriptedAction::Elsewhere, Some(bytes)) => {
                     let other = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
                     other.send_to(&bytes, client).await.unwrap();
@@ -306,7 +317,10 @@ pub(in crate::forward) fn build_reply(action: ScriptedAction, query: &Message) -
     match action {
         ScriptedAction::Silence => return None,
         ScriptedAction::Short => return Some(vec![1, 2, 3]),
-        ScriptedAction::Answer | ScriptedAction::Late | ScriptedAction::Elsewhere => {
+        ScriptedAction::Answer
+        | ScriptedAction::Slow
+        | ScriptedAction::Late
+        | ScriptedAction::Elsewhere => {
             message.add_answer(address(&name));
         }
         ScriptedAction::NxDomain => {
@@ -365,3 +379,6 @@ pub(in crate::forward) fn example_soa_record() -> Record {
     let soa = SOA::new(name("ns.example."), name("root.example."), 1, 3600, 600, 86_400, 60);
     Record::from_rdata(name("example."), 300, RData::SOA(soa))
 }
+
+pub(in crate::forward) const SLOW_DELAY: std::time::Duration =
+    std::time::Duration::from_millis(1_200);

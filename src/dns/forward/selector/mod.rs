@@ -157,7 +157,7 @@ impl RecursorSelector {
     ///
     /// Returns `true` if the recursor has recovered, that is, it had missed the previous probe and
     /// had also failed client queries. If it never missed a probe, its failures are not cleared,
-    /// since it may answer probes and still fail other queries.
+    /// since it may answer probes and still fail other queries, unless its lateness explains them.
     pub(in crate::forward) fn record_probe_response(
         &mut self,
         address: SocketAddr,
@@ -168,7 +168,7 @@ impl RecursorSelector {
             recursor.has_missed_probe = is_late;
             was_down = recursor.answers_probes.replace(true) == Some(false);
         });
-        was_down && self.record_success(address)
+        (was_down || is_late) && self.record_success(address)
     }
 
     /// Returns whether any recursor is failing or looping, in which case probes should run more
@@ -197,6 +197,12 @@ impl RecursorSelector {
 
     pub(in crate::forward) fn has_failures(&self, address: SocketAddr) -> bool {
         self.recursors.iter().any(|recursor| recursor.address == address && 0 < recursor.failures)
+    }
+
+    /// Returns whether the recursor answered the latest probe, but only after a timeout.
+    pub(in crate::forward) fn is_slow(&self, address: SocketAddr) -> bool {
+        let mut recursors = self.recursors.iter().filter(|recursor| recursor.address == address);
+        recursors.any(|recursor| recursor.has_missed_probe && recursor.answers_probes == Some(true))
     }
 
     /// Records that both a query and the liveness probe have failed. Each consecutive failure demotes

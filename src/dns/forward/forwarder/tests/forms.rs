@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use expect_test::expect;
 use hickory_proto::op::ResponseCode::{FormErr, NXDomain, NoError, NotImp, Refused, ServFail};
+use lictor_base::model::time::Now;
 
 use super::{
     LONG_TIMEOUT, SHORT_TIMEOUT, a_query, advance_clock, check, config, format_fetched, forwarder,
@@ -14,9 +15,9 @@ use crate::forward::form::QueryForm::{self, Full, Lowercase, Plain};
 use crate::forward::forwarder::Forwarder;
 use crate::forward::scripted::ScriptedAction::{
     self, Answer, BareHeader, Code, DeadAlias, Garbage, Lame, NxDomain, OtherCase, PlainCode,
-    Referral, Silence, Truncated,
+    Referral, Silence, Slow, Truncated,
 };
-use crate::forward::scripted::{ProbeBehavior, RecordedQuery, ScriptedRecursor};
+use crate::forward::scripted::{ProbeBehavior, RecordedQuery, SLOW_DELAY, ScriptedRecursor};
 use crate::responder::upstream::UpstreamQuery;
 
 type Behavior = fn(QueryForm) -> &'static [ScriptedAction];
@@ -36,6 +37,21 @@ fn needed_form(forwarder: &Forwarder) -> Option<QueryForm> {
     let recursors = recursors_of(forwarder);
     let now = forwarder.shared.clock.now();
     recursors.selector.lock().update_forms(recursors.addresses()[0], |it| it.needed_form(now))?
+}
+
+#[tokio::test]
+async fn server_that_always_answers_after_the_timeout_is_not_taken_for_dead() {
+    let server = [start(|_| &[Slow]).await];
+    let forwarder = forwarder(&config(&server, SLOW_DELAY * 5 / 6), test_options());
+    recursors_of(&forwarder).selector.lock().record_failure(server[0].address, Now(0));
+    probe(&forwarder).await;
+    // The queries overlap, so that some time out while a liveness probe is running.
+    let queries = (0..12).map(async |number| {
+        tokio::time::sleep(SLOW_DELAY / 4 * number).await;
+        let name = format!("n{number}.example.");
+        assert_eq!(resolve(&forwarder, &name).await, format!("NoError, {name} 60 A"));
+    });
+    futures_util::future::join_all(queries).await;
 }
 
 #[tokio::test]
