@@ -54,7 +54,7 @@ fn problems_of_a_client_agent_are_reported_everywhere_until_they_end() {
 }
 
 #[test]
-fn zones_get_servfail_if_their_directory_is_missing_at_startup() {
+fn zones_get_servfail_if_their_directory_is_missing_or_empty_at_startup() {
     let data = tempfile::tempdir().unwrap();
     let zones = tempfile::tempdir().unwrap();
     write_zone(zones.path(), "10.0.0.1");
@@ -62,13 +62,20 @@ fn zones_get_servfail_if_their_directory_is_missing_at_startup() {
     let start = || TestAgent::server(data.path()).args([Path::new("-zones-dir"), &path]).start();
     start().kill();
     drop(zones);
-    for _ in 0..2 {
-        let agent = start();
+    let ask = |agent: &TestAgent| {
         let query = build_query("ns1.example.test", "A", &QueryOptions::default(), 1).unwrap();
-        let answer = Message::from_vec(&query_udp(agent.dns, &query).unwrap()).unwrap();
-        assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
-        agent.kill();
-    }
+        Message::from_vec(&query_udp(agent.dns, &query).unwrap()).unwrap().metadata.response_code
+    };
+    let agent = start();
+    assert_eq!(ask(&agent), ResponseCode::ServFail);
+    agent.kill();
+    fs::create_dir(&path).unwrap();
+    let agent = start();
+    assert_eq!(ask(&agent), ResponseCode::ServFail);
+    wait_until("the status names the cause", || run_status(&agent, "").1.contains("vanished"));
+    agent.http_ok("PUT", "/v1/agent/reload", "");
+    assert_eq!(ask(&agent), ResponseCode::Refused);
+    fs::remove_dir(&path).unwrap();
 }
 
 #[test]

@@ -48,6 +48,21 @@ impl LoadedZones {
         self.rejected.iter().flat_map(|rejected| &rejected.errors).chain(&self.signing_errors)
     }
 
+    /// Treats `dir` as unlisted if it has no zone file, as when its volume is not mounted.
+    pub fn reject_if_empty(&mut self, dir: &Path) {
+        if self.zones.is_empty() && self.rejected.is_empty() {
+            let text = "all zone files have vanished since the agent last ran";
+            let error = ConfigError::at(&file_location(dir), text);
+            self.reject_directory(dir, error.with_hint("a reload confirms their removal"));
+        }
+    }
+
+    fn reject_directory(&mut self, dir: &Path, error: ConfigError) {
+        let errors = vec![error];
+        self.rejected.push(RejectedZone { path: dir.to_owned(), apexes: Vec::new(), errors });
+        self.is_unlisted = true;
+    }
+
     /// Returns the rejection of the directory itself, if it could not be listed.
     pub fn unlisted_directory_mut(&mut self) -> Option<&mut RejectedZone> {
         self.rejected.first_mut().filter(|_| self.is_unlisted)
@@ -109,12 +124,7 @@ pub fn reload_zones(dir: &Path, previous: &ZoneCache) -> LoadedZones {
             zones
         }
         Err(error) => {
-            loaded.rejected.push(RejectedZone {
-                path: dir.to_owned(),
-                apexes: Vec::new(),
-                errors: vec![error],
-            });
-            loaded.is_unlisted = true;
+            loaded.reject_directory(dir, error);
             return loaded;
         }
     };

@@ -47,17 +47,17 @@ impl ZoneFiles {
     /// Loads the directory at startup. Large zones are left for `renew_signatures` to sign, so that
     /// other names resolve in the meantime.
     pub(crate) async fn load(config: &Config, now: Now) -> Self {
-        Self::default().read_files(config, now, SIGNED_AT_STARTUP_RRSETS_MAX).await
+        Self::default().read_files(config, now, true).await
     }
 
     /// Reloads the directory and signs the zones that changed. A broken file is logged and keeps
     /// its last good zone, if any, without affecting the other files.
     pub(crate) async fn reload(&self, config: &Config, now: Now) -> Self {
-        self.read_files(config, now, usize::MAX).await
+        self.read_files(config, now, false).await
     }
 
-    /// Reads the directory, and signs its zones unless they have more than `rrsets_max` RRsets.
-    async fn read_files(&self, config: &Config, now: Now, rrsets_max: usize) -> Self {
+    async fn read_files(&self, config: &Config, now: Now, is_startup: bool) -> Self {
+        let rrsets_max = if is_startup { SIGNED_AT_STARTUP_RRSETS_MAX } else { usize::MAX };
         let dir = config.settings.zones_dir.clone();
         let signing = config.dns_signing.clone();
         let forward = config.forward.clone();
@@ -71,8 +71,8 @@ impl ZoneFiles {
             let mut loaded =
                 dir.as_deref().map_or_default(|dir| reload_zones(dir, &previous.cache));
             loaded.warn_about_forwarded_zones(&forward);
-            if let Some(record) = &record {
-                remember_apexes(&mut loaded, record);
+            if let Some((dir, record)) = dir.as_ref().zip(record) {
+                remember_apexes(&mut loaded, (dir, &record), is_startup);
             }
             let to_sign = loaded.zones.iter().filter(|(_, zone)| signing.has_zone(zone));
             if to_sign.flat_map(|(_, zone)| zone.rrsets()).count() <= rrsets_max {
@@ -275,8 +275,11 @@ fn rejected_apexes(loaded: &LoadedZones) -> BTreeSet<String> {
 
 /// Stores the names of the zones in `record`. If their directory cannot be listed, they are read
 /// from there instead, so that their queries do not go to the recursors.
-fn remember_apexes(loaded: &mut LoadedZones, record: &Path) {
+fn remember_apexes(loaded: &mut LoadedZones, (dir, record): (&Path, &Path), is_startup: bool) {
     let stored = fs_err::read_to_string(record).unwrap_or_default();
+    if is_startup && !stored.is_empty() {
+        loaded.reject_if_empty(dir);
+    }
     if let Some(directory) = loaded.unlisted_directory_mut() {
         directory.apexes = stored.lines().map(str::to_owned).collect();
         return;
