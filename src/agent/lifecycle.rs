@@ -230,18 +230,14 @@ pub(crate) fn is_evaluated_by_agent(definition: &CheckDefinition) -> bool {
 
 /// Returns the owners whose checks can fail an instance with `failback = false`.
 pub(crate) fn find_primary_guards(local: &LocalView) -> CheckOwners {
-    let primaries = local.services.iter().filter(|(_, it)| !it.definition.failback.0);
-    let mut owners: CheckOwners = primaries.flat_map(|(id, _)| [Some(id.clone()), None]).collect();
-    let mut count = 0;
-    // Each round follows one more level of aliases.
-    while count < owners.len() {
-        count = owners.len();
-        for check in local.checks.values() {
-            if let Some((_, service)) = check.definition.probe.alias_target()
-                && owners.contains(&check.definition.service_id)
-            {
-                owners.insert(service.cloned());
-            }
+    let mut pending: Vec<_> =
+        local.index.primaries.iter().flat_map(|id| [Some(id), None]).collect();
+    let mut owners = CheckOwners::new();
+    while let Some(owner) = pending.pop() {
+        if owners.insert(owner.cloned()) {
+            let aliases =
+                local.checks_of(owner).filter_map(|it| it.definition.probe.alias_target());
+            pending.extend(aliases.map(|(_, service)| service));
         }
     }
     owners

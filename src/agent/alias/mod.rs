@@ -118,7 +118,7 @@ struct AliasResolver<'a> {
     view: &'a View,
     node: &'a NodeName,
     tokens: &'a AliasTokens,
-    /// The result of `find_primary_guards`, which takes a scan of all definitions.
+    /// The result of `find_primary_guards`, which visits all primaries.
     guards: OnceCell<CheckOwners>,
 }
 

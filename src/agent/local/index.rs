@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use imbl::OrdSet;
 use lictor_base::model::name::{CheckId, ServiceId, ServiceName};
 use lictor_state::catalog::multi_map::MultiMap;
 
@@ -12,6 +13,8 @@ pub(crate) struct LocalIndex {
     /// The key `None` has the checks of the node.
     checks_by_service: MultiMap<Option<ServiceId>, CheckId>,
     services_by_name: MultiMap<ServiceName, ServiceId>,
+    /// The instances with `failback = false`.
+    pub(crate) primaries: OrdSet<ServiceId>,
 }
 
 impl LocalView {
@@ -35,12 +38,18 @@ impl LocalView {
             names.remove(before.definition.name.clone(), definition.id.clone());
         }
         names.insert(definition.name.clone(), definition.id.clone());
+        if definition.failback.0 {
+            self.index.primaries.remove(&definition.id);
+        } else {
+            self.index.primaries.insert(definition.id.clone());
+        }
     }
 
     /// Removes a service and its checks, and returns whether it existed.
     pub(crate) fn take_service(&mut self, id: &ServiceId) -> bool {
         let Some(service) = self.services.remove(id) else { return false };
         self.index.services_by_name.remove(service.definition.name.clone(), id.clone());
+        self.index.primaries.remove(id);
         for check in self.checks_of(Some(id)).cloned().collect::<Vec<_>>() {
             self.take_check(&check.definition.id);
         }

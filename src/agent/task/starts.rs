@@ -119,7 +119,7 @@ impl AgentTask {
         let after = self.local.clone();
         let now = self.clock.now();
         self.record_new_addresses(before, now);
-        // This takes a scan of all definitions, which the registration of an instance must not.
+        // This visits all primaries, which the registration of an instance must not.
         let guards = LazyCell::new(|| find_primary_guards(&after));
         let mut ended = CheckOwners::new();
         for (id, old, new) in diff_maps(&before.checks, &after.checks) {
@@ -228,13 +228,14 @@ impl AgentTask {
             return;
         }
         let guards = find_primary_guards(&self.local);
-        for (id, check) in &self.local.checks.clone() {
-            let owner = &check.definition.service_id;
-            if check.definition.probe.timing().is_some()
-                && (owners.contains(&None) || owners.contains(owner))
-            {
-                self.start_check(id, StartEvent::MaintenanceEnded, guards.contains(owner));
-            }
+        let checks: Vec<_> = if owners.contains(&None) {
+            self.local.checks.values().cloned().collect()
+        } else {
+            owners.iter().flat_map(|owner| self.local.checks_of(owner.as_ref())).cloned().collect()
+        };
+        for check in checks.iter().filter(|it| it.definition.probe.timing().is_some()) {
+            let CheckDefinition { id, service_id, .. } = &*check.definition;
+            self.start_check(id, StartEvent::MaintenanceEnded, guards.contains(service_id));
         }
     }
 
