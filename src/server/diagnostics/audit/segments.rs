@@ -137,7 +137,7 @@ impl Segment {
         hint: Option<&Regex>,
         mut visit: impl FnMut(AuditRecord, usize),
     ) -> u64 {
-        let mut lines = Vec::new();
+        let mut lines = Vec::with_capacity(usize::try_from(self.bytes() + 1).unwrap_or(0));
         if let Some(Ok(file)) = self.path.as_ref().map(fs_err::File::open) {
             // The returned count reveals an error.
             let _ = file.take(self.saved_bytes).read_to_end(&mut lines);
@@ -150,8 +150,15 @@ impl Segment {
         // Only a damaged segment needs a count of all its records.
         if let Some(hint) = hint.filter(|_| checksum.finalize() == self.checksum.clone().finalize())
         {
-            for line in lines.split(|byte| *byte == b'\n').filter(|line| hint.is_match(line)) {
-                parse_lines(line).for_each(|(record, bytes)| visit(record, bytes));
+            let mut rest = lines.as_slice();
+            while let Some(found) = hint.find(rest) {
+                let (before, after) = rest.split_at(found.start());
+                let start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+                let length = after.iter().position(|byte| *byte == b'\n').unwrap_or(after.len());
+                let (through_line, later) = rest.split_at(before.len() + length);
+                parse_lines(through_line.split_at(start).1)
+                    .for_each(|(it, bytes)| visit(it, bytes));
+                rest = later;
             }
             return 0;
         }
