@@ -247,7 +247,7 @@ impl ScriptedAnswers {
 
 async fn serve_udp(socket: UdpSocket, script: Arc<ScriptedAnswers>) {
     let socket = Arc::new(socket);
-    let mut delayed = tokio::task::JoinSet::new();
+    let mut delayed = JoinSet::new();
     let mut late: Vec<(Vec<u8>, SocketAddr)> = Vec::new();
     let mut buffer = vec![0; 4096];
     while let Ok((length, client)) = socket.recv_from(&mut buffer).await {
