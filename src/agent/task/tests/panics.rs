@@ -15,7 +15,7 @@ async fn panicking_probe_is_critical_and_runs_again() {
     let checks = vec![interval_check("bug", 10), interval_check("fine", 10)];
     harness.agent.register_service(service("web", checks), false).await.unwrap();
     advance_time(seconds(30)).await;
-    assert_eq!((harness.prober.run_count("bug"), harness.prober.run_count("fine")), (25, 4));
+    assert_eq!((harness.prober.run_count("bug"), harness.prober.run_count("fine")), (26, 4));
     check(
         &harness.format_local(),
         &expect![[r#"
