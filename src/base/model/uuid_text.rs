@@ -5,11 +5,11 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// A hyphenated UUID that preserves its original case but compares case-insensitively.
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, Deserialize)]
+#[serde(try_from = "String")]
 pub struct UuidText(Arc<str>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,18 +44,15 @@ impl UuidText {
     /// # Errors
     /// Returns an error if `text` is not a hyphenated UUID.
     pub fn new(text: &str) -> Result<Self, UuidError> {
-        if text.len() != 36 {
+        if text.len() != LENGTH {
             return Err(UuidError::Length);
         }
+        if uuid::Uuid::try_parse(text).is_ok() {
+            return Ok(Self(Arc::from(text)));
+        }
         let is_digit = |character: &char| character.is_ascii_hexdigit() || *character == '-';
-        if let Some(character) = text.chars().find(|character| !is_digit(character)) {
-            return Err(UuidError::InvalidDigit(character));
-        }
-        let is_hyphen_position = |at: usize| matches!(at, 8 | 13 | 18 | 23);
-        if text.bytes().enumerate().any(|(at, byte)| is_hyphen_position(at) != (byte == b'-')) {
-            return Err(UuidError::MisplacedHyphens);
-        }
-        Ok(Self(Arc::from(text)))
+        let invalid = text.chars().find(|character| !is_digit(character));
+        Err(invalid.map_or(UuidError::MisplacedHyphens, UuidError::InvalidDigit))
     }
 
     #[must_use]
@@ -69,8 +66,11 @@ impl UuidText {
         self.0.eq_ignore_ascii_case(text)
     }
 
-    fn lowercase_bytes(&self) -> impl Iterator<Item = u8> {
-        self.0.bytes().map(|byte| byte.to_ascii_lowercase())
+    /// An array is converted and compared with a few vector instructions.
+    fn to_lowercase_bytes(&self) -> [u8; LENGTH] {
+        let mut bytes = *self.0.as_bytes().first_chunk().unwrap_or(&[0; LENGTH]);
+        bytes.make_ascii_lowercase();
+        bytes
     }
 }
 
@@ -90,13 +90,19 @@ impl PartialOrd for UuidText {
 
 impl Ord for UuidText {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.lowercase_bytes().cmp(other.lowercase_bytes())
+        self.to_lowercase_bytes().cmp(&other.to_lowercase_bytes())
     }
 }
 
 impl Hash for UuidText {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.lowercase_bytes().for_each(|byte| byte.hash(state));
+        state.write(&self.to_lowercase_bytes());
+    }
+}
+
+impl Serialize for UuidText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0)
     }
 }
 
@@ -130,3 +136,5 @@ impl fmt::Debug for UuidText {
         write!(out, "{:?}", &*self.0)
     }
 }
+
+const LENGTH: usize = 36;

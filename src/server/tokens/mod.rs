@@ -334,8 +334,7 @@ impl TokenResolver for CatalogTokenResolver {
 
     fn token_accessor(&self, principal: &Principal) -> Option<UuidText> {
         let secret = self.token_secret_for_principal(principal)?;
-        let grants = self.reader.load().grants_for_secret(SecretHash::from_secret(secret.as_str()));
-        grants.map(|grants| grants.accessor.clone())
+        self.reader.load().accessor_for_secret(SecretHash::from_secret(secret.as_str()))
     }
 
     fn set_agent_token(

@@ -89,7 +89,7 @@ impl Catalog {
         let built_in = (!is_stored).then_some(anonymous);
         let mut tokens: Vec<_> =
             built_in.into_iter().chain(self.acl.tokens.values().cloned()).collect();
-        tokens.sort_by_key(|token| token.create_revision);
+        tokens.sort_by_cached_key(|token| token.create_revision);
         tokens
     }
 
@@ -215,6 +215,15 @@ impl Catalog {
             self.acl_token_by_secret(secret).map(|token| Arc::new(self.grants_for_token(&token)))
         };
         self.acl.cached_grants.get(&secret).cloned().or_else(stored)
+    }
+
+    /// Returns the accessor ID of the token with this secret, without collecting its grants.
+    #[must_use]
+    pub fn accessor_for_secret(&self, secret: SecretHash) -> Option<UuidText> {
+        match self.acl.cached_grants.get(&secret) {
+            Some(grants) => Some(grants.accessor.clone()),
+            None => Some(self.acl_token_by_secret(secret)?.accessor.clone()),
+        }
     }
 
     /// Returns the revision at which a token, or any of its roles or policies, last changed.

@@ -86,7 +86,11 @@ pub(super) async fn list_tokens(api: Api, call: SharedCall) -> Result<Response, 
             .or_else(|| role.and_then(parse).map(TokenGroup::Role))
             .or_else(|| method.map(|name| TokenGroup::Method(name.to_lowercase().into())));
         let mut tokens = match group {
-            Some(group) => view.acl_tokens_in(group).cloned().collect(),
+            Some(group) => {
+                let mut tokens: Vec<_> = view.acl_tokens_in(group).cloned().collect();
+                tokens.sort_by_key(|token| token.create_revision);
+                tokens
+            }
             None => view.acl_tokens(),
         };
         tokens.retain(|token| {
@@ -95,7 +99,6 @@ pub(super) async fn list_tokens(api: Api, call: SharedCall) -> Result<Response, 
                 && service.is_none_or(|service| is_for_service(&token.identities, service))
                 && method.is_none_or(|method| was_issued_by_auth_method(token, method))
         });
-        tokens.sort_by_key(|token| token.create_revision);
         let visibility = secret_visibility_for_caller(&call);
         let items: Vec<_> =
             tokens.iter().map(|token| TokenJson::new(view, token, visibility)).collect();

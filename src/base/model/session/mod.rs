@@ -190,11 +190,7 @@ impl From<SessionId> for String {
 
 impl fmt::Display for SessionId {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let part = |shift: u32, digits: u32| (self.0 >> shift) & ((1 << (4 * digits)) - 1);
-        let first = part(96, 8);
-        let second = part(80, 4);
-        let third = part(64, 4);
-        write!(out, "{first:08x}-{second:04x}-{third:04x}-{:04x}-{:012x}", part(48, 4), part(0, 12))
+        fmt::Display::fmt(&uuid::Uuid::from_u128(self.0), out)
     }
 }
 
