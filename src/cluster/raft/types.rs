@@ -177,8 +177,8 @@ impl EncodedCommand {
         &self.command
     }
 
-    pub(in crate::raft) fn changed_by(&self) -> Option<Attribution> {
-        self.changed_by.as_deref().cloned()
+    pub(in crate::raft) fn changed_by(&self) -> Option<&Attribution> {
+        self.changed_by.as_deref()
     }
 
     pub(in crate::raft) fn bytes(&self) -> &Bytes {

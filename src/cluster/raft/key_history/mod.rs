@@ -86,13 +86,12 @@ impl KeyHistory {
         catalog: &Catalog,
         command: &Command,
         replaced_keys: Vec<(KvKey, Option<Arc<KvPair>>)>,
-        by: Option<&Attribution>,
+        by: Option<Arc<Attribution>>,
     ) {
         let mut queue = self.queue.lock();
         if !queue.is_behind(catalog) {
             return;
         }
-        let by = by.cloned().map(Arc::new);
         match command {
             Command::Restore(_) => queue.skip_to(catalog, KeyGapCause::Restored),
             Command::KvLossRecord(_) => queue.skip_to(catalog, KeyGapCause::Recovered),

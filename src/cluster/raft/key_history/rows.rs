@@ -79,7 +79,7 @@ impl Rows {
     pub(super) fn estimate_background_growth(&self) -> u64 {
         let Self::Disk(store) = self else { return 0 };
         let mut bytes = store.database.write_buffer_size();
-        if store.rows.l0_table_count() + TABLES_PER_SAVE_MAX >= usize::from(NEW_TABLES_MAX) {
+        if store.rows.l0_table_count() + TABLES_PER_SAVE_MAX >= usize::from(UNMERGED_TABLES_MAX) {
             let version = store.rows.tree.current_version();
             bytes += version
                 .iter_tables()
@@ -236,7 +236,7 @@ pub(super) fn remove_database(path: &Path) -> io::Result<()> {
 
 fn open_database(path: &Path) -> io::Result<FjallStore> {
     let options = StoreOptions::new(path, "changes", CACHE_BYTES);
-    let options = StoreOptions { new_tables_max: NEW_TABLES_MAX, ..options };
+    let options = StoreOptions { new_tables_max: UNMERGED_TABLES_MAX, ..options };
     FjallStore::open_with_ingested_rows(options).map_err(to_io_error)
 }
 
@@ -275,7 +275,8 @@ fn take_row(rows: &mut Peekable<RowIterator<'_>>, prefix: &[u8]) -> io::Result<O
 fn encode_row(key: &KvKey, change: &KeyChange) -> Option<Row> {
     let mut row_key = encode_key(key);
     row_key.extend((!change.revision.0).to_be_bytes());
-    let value = rmp_serde::to_vec_named(change).ok()?;
+    let mut value = Vec::with_capacity(usize::try_from(change.estimate_bytes(key)).ok()?);
+    rmp_serde::encode::write_named(&mut value, change).ok()?;
     (row_key.len() <= ROW_KEY_BYTES_MAX).then(|| (row_key.into(), value.into()))
 }
 
@@ -322,7 +323,7 @@ const META_KEY: &str = "meta";
 const CACHE_BYTES: u64 = 1 << 20;
 
 /// A merge copies all tables, so it should be rare. fjall delays writes from 20 new tables on.
-const NEW_TABLES_MAX: u8 = 18;
+const UNMERGED_TABLES_MAX: u8 = 18;
 
 /// A large batch becomes a table, and so do the memtable and its predecessor.
 const TABLES_PER_SAVE_MAX: usize = 3;

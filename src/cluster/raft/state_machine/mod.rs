@@ -13,6 +13,8 @@ pub(in crate::raft) mod mirror_writer;
 
 mod log_sizes;
 
+mod authors;
+
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -30,6 +32,7 @@ use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot, Snapsh
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::raft::state_machine::authors::AuthorCache;
 use crate::raft::state_machine::mirror_writer::MirrorWriter;
 pub use crate::raft::state_machine::state::CatalogSnapshot;
 use crate::raft::state_machine::state::Replica;
@@ -48,6 +51,7 @@ pub(in crate::raft) struct StateMachine {
     /// Advances before readers can see an entry, whereas `published_index` advances afterwards.
     pub(in crate::raft) applying_index: Arc<AtomicU64>,
     mirror_writer: Arc<MirrorWriter>,
+    authors: AuthorCache,
     saturation: SaturationMeter,
 }
 
@@ -78,6 +82,7 @@ impl StateMachine {
             published_index: watch::Sender::new(0),
             applying_index: Arc::default(),
             mirror_writer,
+            authors: AuthorCache::default(),
             saturation: SaturationMeter::new("consul.raft.thread.fsm.saturation"),
         }
     }
@@ -117,9 +122,10 @@ impl StateMachine {
                 let started = Instant::now();
                 let command = encoded.command();
                 let level = encoded.level();
-                let by = encoded.changed_by().map(|by| catalog.add_token_description(by));
+                let by = encoded.changed_by().map(|by| self.authors.describe(catalog, by));
                 let (reply, mut changes) = if matches!(command, Command::Restore(_)) {
                     free_in_background(catalog);
+                    self.authors = AuthorCache::default();
                     block_in_place(|| apply_at_level(catalog, revision, now, command, level))
                 } else {
                     apply_at_level(catalog, revision, now, command, level)
@@ -132,17 +138,13 @@ impl StateMachine {
                     .raise_revision_offset(revision, self.state.catalog.table_revisions().applied);
                 let replaced_keys = std::mem::take(&mut changes.replaced_keys);
                 if let Some(history) = &self.mirror_writer.key_history {
-                    history.record_command(
-                        &self.state.catalog,
-                        command,
-                        replaced_keys,
-                        by.as_ref(),
-                    );
+                    history.record_command(&self.state.catalog, command, replaced_keys, by.clone());
                 }
                 let has_rows = changes.topics.iter().any(|it| {
                     matches!(it, Topic::Node(_) | Topic::Service(_) | Topic::Maintenance)
                 });
                 if has_rows || changes.is_full_reset || !changes.invalidated_sessions.is_empty() {
+                    let by = by.map(Arc::unwrap_or_clone);
                     let version = CatalogVersion::after_command(&self.state.catalog, &changes, by);
                     self.publisher.queue_version(version);
                 }
@@ -235,6 +237,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.mirror_writer.install_snapshot(state.clone()).await?;
         free_in_background(&self.state.catalog);
         self.state = state;
+        self.authors = AuthorCache::default();
         self.publisher.queue_version(CatalogVersion::from_snapshot(&self.state.catalog));
         if self.is_publishing {
             self.publisher.publish_and_wake_all(self.state.view());
