@@ -147,8 +147,11 @@ fn store_pair_if_changed(
     }
     let key = after.key.clone();
     changes.replaced_keys.push((key.clone(), catalog.put_kv_pair(&Arc::new(after))));
-    catalog.tombstones.remove(&key);
-    changes.rows.insert(RowKey::Tombstone(key.clone()));
+    // A removal would copy shared nodes of the map even if it found nothing.
+    if catalog.tombstones.contains_key(&key) {
+        catalog.tombstones.remove(&key);
+        changes.rows.insert(RowKey::Tombstone(key.clone()));
+    }
     record_key_change(catalog, revision, &key, changes);
     changes.topics.insert(Topic::Key(key));
 }
