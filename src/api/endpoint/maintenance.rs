@@ -222,8 +222,7 @@ async fn list_maintenance(api: Api, call: SharedCall) -> Result<Response, ApiErr
     respond_json_without_consistency(&api, &call, query, |view| {
         let related = target.as_ref().map(|target| find_related_targets(view, &call, target));
         let stored = view.maintenance_and_holds().map(|it| (it.kind(), it));
-        let checks = view.nodes().flat_map(|entry| entry.checks.values());
-        let checks = checks.filter(|it| {
+        let checks = view.failing_checks().map(|(_, check)| check).filter(|it| {
             it.is_maintenance() && !it.is_cluster_maintenance() && !it.is_ending_maintenance()
         });
         let all =

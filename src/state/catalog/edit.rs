@@ -17,6 +17,8 @@ use lictor_base::model::service::Service;
 
 use crate::catalog::delta::ChangeLog;
 use crate::catalog::digest::LazyDigest;
+use crate::catalog::external::is_runnable;
+use crate::catalog::multi_map::MultiMap;
 use crate::catalog::new_output::{OutputChanges, differs_only_in_output};
 use crate::catalog::state::{Catalog, Instance, NodeEntry, ServiceEntry, ServiceIndex};
 
@@ -143,12 +145,13 @@ impl Catalog {
         after: Option<&Check>,
     ) {
         let Some(Check { node, id, .. }) = after.or(before) else { return };
-        let is_failing = |check: &Check| check.status_str() != HealthStatus::Passing.as_str();
-        match (before.is_some_and(is_failing), after.is_some_and(is_failing)) {
-            (true, false) => self.failing_checks.remove(node.clone(), id.clone()),
-            (false, true) => self.failing_checks.insert(node.clone(), id.clone()),
-            (true, true) | (false, false) => {}
-        }
+        let update = |index: &mut MultiMap<_, _>, belongs: fn(&Check) -> bool| {
+            if before.is_some_and(belongs) != after.is_some_and(belongs) {
+                index.set(node.clone(), id.clone(), after.is_some_and(belongs));
+            }
+        };
+        update(&mut self.failing_checks, |it| it.status_str() != HealthStatus::Passing.as_str());
+        update(&mut self.runnable_checks, is_runnable);
         if let Some(name) = before.and_then(Check::session_name) {
             self.session_checks.remove((node.clone(), name.to_owned()), id.clone());
         }

@@ -53,7 +53,7 @@ impl View {
     /// Returns `None` if something runs the check, or if it has no definition to run.
     #[must_use]
     pub fn why_not_checked(&self, check: &Check, networks: &ProbeNetworks) -> Option<NotChecked> {
-        if check.id.folded() == "externalnodehealth" {
+        if check.id.folded() == PING_CHECK_ID {
             return (!self.has_external_monitor()).then_some(NotChecked::LeftoverPing);
         }
         let definition = check.definition.as_ref()?;
@@ -71,3 +71,11 @@ impl View {
         }
     }
 }
+
+/// Returns whether the check needs a server or consul-esm to run it, unless its node has an agent.
+pub(in crate::catalog) fn is_runnable(check: &Check) -> bool {
+    check.definition.is_some() || check.id.folded() == PING_CHECK_ID
+}
+
+/// The lowercase ID of the check that consul-esm adds to each node that it pings.
+const PING_CHECK_ID: &str = "externalnodehealth";

@@ -92,6 +92,7 @@ impl Catalog {
             rebuilt.reindex_check(None, Some(check));
         }
         if rebuilt.failing_checks != self.failing_checks
+            || rebuilt.runnable_checks != self.runnable_checks
             || rebuilt.session_checks != self.session_checks
         {
             violations.push("the indexes of checks are out of date".to_owned());

@@ -9,10 +9,11 @@ use lictor_base::model::check::Check;
 use lictor_base::model::cluster::autopilot::AutopilotConfig;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::kv::KvPair;
-use lictor_base::model::name::{KvKey, NodeName, ServiceId, ServiceName};
+use lictor_base::model::name::{CheckId, KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::{Session, SessionId};
 
+use crate::catalog::multi_map::MultiMap;
 use crate::catalog::reply::Topic;
 use crate::catalog::state::{
     Catalog, Instance, NodeEntry, NodeTable, ServiceEntry, SessionTable, StagedRestore,
@@ -170,11 +171,27 @@ impl Catalog {
                 self.nodes().flat_map(|entry| entry.checks.values().map(move |it| (entry, it)));
             return Box::new(all.filter(has_status));
         }
-        let failing = self.failing_checks.iter().filter_map(|(node, id)| {
+        Box::new(self.failing_checks().filter(has_status))
+    }
+
+    /// Returns the checks with any status other than `passing`, ordered by node and ID.
+    pub fn failing_checks(&self) -> impl Iterator<Item = (&Arc<NodeEntry>, &Arc<Check>)> {
+        self.indexed_checks(&self.failing_checks)
+    }
+
+    /// Returns the checks that a server or consul-esm may have to run, ordered by node and ID.
+    pub fn runnable_checks(&self) -> impl Iterator<Item = (&Arc<NodeEntry>, &Arc<Check>)> {
+        self.indexed_checks(&self.runnable_checks).filter(|(node, _)| node.serf_health().is_none())
+    }
+
+    fn indexed_checks<'a>(
+        &'a self,
+        index: &'a MultiMap<NodeName, CheckId>,
+    ) -> impl Iterator<Item = (&'a Arc<NodeEntry>, &'a Arc<Check>)> {
+        index.iter().filter_map(|(node, id)| {
             let entry = self.nodes.get(node)?;
             Some((entry, entry.checks.get(id)?))
-        });
-        Box::new(failing.filter(has_status))
+        })
     }
 
     #[must_use]
@@ -369,3 +386,28 @@ const NAME_LOWER_BOUND: &str = " ";
 /// Start of a range scan that must include every service ID. Unlike names, IDs may contain control
 /// characters.
 const ID_LOWER_BOUND: &str = "\0";
+
+#[cfg(test)]
+mod tests {
+    use lictor_base::model::time::Now;
+
+    use super::*;
+    use crate::catalog::apply::apply;
+    use crate::catalog::fixture::parse_command;
+
+    #[test]
+    fn search_for_critical_checks_visits_no_passing_check() {
+        let mut catalog = Catalog::default();
+        let status = |number| if number % 100 == 0 { "critical" } else { "passing" };
+        let checks = (0..1_000).map(|number| format!("check n c{number} {}", status(number)));
+        for (line, revision) in std::iter::once("node n".to_owned()).chain(checks).zip(1..) {
+            apply(&mut catalog, Revision(revision), Now(0), &parse_command(&line));
+        }
+        // Without the index knowing, every check that a search visits now becomes a match.
+        let entry = Arc::make_mut(catalog.nodes.get_mut("n").unwrap());
+        for id in entry.checks.clone().keys() {
+            Arc::make_mut(&mut entry.checks[id]).status = HealthStatus::Critical;
+        }
+        assert_eq!(catalog.checks_with_status(Some("critical")).count(), 10);
+    }
+}

@@ -18,6 +18,15 @@ impl<K: Ord + Clone, V: Ord + Clone> MultiMap<K, V> {
         self.0.remove(&(key, Some(value)));
     }
 
+    /// Inserts or removes a pair.
+    pub fn set(&mut self, key: K, value: V, is_present: bool) {
+        if is_present { self.insert(key, value) } else { self.remove(key, value) }
+    }
+
+    pub fn contains_key(&self, key: K) -> bool {
+        self.get(key).next().is_some()
+    }
+
     /// Returns the values of `key` in ascending order.
     pub fn get(&self, key: K) -> impl Iterator<Item = &V> {
         let pairs = self.0.range((key.clone(), None)..);

@@ -51,6 +51,8 @@ pub struct Catalog {
     pub(in crate::catalog) service_addresses: OrdSet<(IpAddr, ServiceName, NodeName, ServiceId)>,
     /// Index of the checks with any status other than `passing`, by node.
     pub(in crate::catalog) failing_checks: MultiMap<NodeName, CheckId>,
+    /// Index of the checks that a server or consul-esm may have to run, by node.
+    pub(in crate::catalog) runnable_checks: MultiMap<NodeName, CheckId>,
     /// Index of the session checks, by their node and the name of their sessions.
     pub(in crate::catalog) session_checks: MultiMap<(NodeName, String), CheckId>,
     /// Network coordinates by node.

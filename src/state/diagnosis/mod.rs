@@ -219,8 +219,7 @@ fn describe_checks_not_run(
     acl: &Authorizer,
 ) -> Vec<Problem> {
     let mut by_reason = BTreeMap::new();
-    let nodes = view.nodes().filter(|it| it.serf_health().is_none());
-    for check in nodes.flat_map(|entry| entry.checks.values()) {
+    for (_, check) in view.runnable_checks() {
         if let Some(reason) = view.why_not_checked(check, networks)
             && acl.can_read_node(&check.node)
             && check.service.as_ref().is_none_or(|it| acl.can_read_service(&it.name))
