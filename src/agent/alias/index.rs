@@ -1,4 +1,4 @@
-//! Finds the alias checks that a change of the local services and checks can affect.
+//! Finds the alias checks that a change can affect, so that the others need no evaluation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,105 +8,161 @@ use lictor_base::model::name::{CheckId, NodeName, ServiceId};
 use lictor_state::catalog::diff::diff_maps;
 use lictor_state::catalog::multi_map::MultiMap;
 
+use crate::alias::{AliasTokens, token_secret};
+use crate::lifecycle::{CheckOwners, find_primary_guards};
 use crate::{LocalCheck, LocalView};
 
 #[derive(Debug, Default)]
 pub(crate) struct AliasIndex {
     /// The view of the last update, with which the next one is compared.
     indexed: LocalView,
-    pub(super) aliases: BTreeSet<CheckId>,
     /// The aliases of this node's services. Those of the node itself have the key `None`.
     by_local_target: MultiMap<Option<ServiceId>, CheckId>,
-    /// The other nodes that aliases refer to.
-    pub(crate) remote_nodes: BTreeSet<NodeName>,
-    /// Those beyond `ALIASED_NODES_MAX`, to which a client agent does not subscribe.
-    pub(super) excess_nodes: BTreeSet<NodeName>,
-}
-
-/// The aliases to evaluate.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum AffectedAliases {
-    /// The aliases themselves, their tokens or other nodes have changed.
-    All,
-    Only(BTreeSet<CheckId>),
+    by_remote_node: MultiMap<NodeName, CheckId>,
+    by_secret: MultiMap<String, CheckId>,
+    /// The keys of `by_remote_node`.
+    pub(crate) remote_nodes: Arc<BTreeSet<NodeName>>,
+    /// The result of [`find_primary_guards`]. It is empty while there is no alias.
+    pub(super) guards: CheckOwners,
 }
 
 impl AliasIndex {
-    /// Returns the aliases that the changes since the previous call affect.
-    pub(crate) fn update(&mut self, local: &LocalView, node: &NodeName) -> AffectedAliases {
+    /// Returns the aliases that the changes since the previous call affect. Afterwards, `tokens`
+    /// watches exactly the tokens of the current aliases.
+    pub(crate) fn update(
+        &mut self,
+        local: &LocalView,
+        node: &NodeName,
+        tokens: &mut AliasTokens,
+    ) -> BTreeSet<CheckId> {
         let before = std::mem::replace(&mut self.indexed, local.clone());
-        let mut is_all = before.service_token != local.service_token
-            || before.cluster_maintenance != local.cluster_maintenance;
         let mut targets = Vec::new();
         let mut affected = BTreeSet::new();
-        for (id, old, new) in diff_maps(&before.services, &local.services) {
-            let [was_primary, is_primary] =
-                [old, new].map(|it| it.is_some_and(|it| !it.definition.failback.0));
-            // An alias may use the token of its own service.
-            is_all |= was_primary != is_primary || local.checks_of(Some(id)).any(is_alias);
+        // The aliases that may have another target or token.
+        let mut redefined = BTreeSet::new();
+        if before.service_token != local.service_token {
+            redefined.extend(self.by_secret.iter().map(|(_, id)| id.clone()));
+        }
+        for (id, ..) in diff_maps(&before.services, &local.services) {
             targets.push(Some(id.clone()));
+            redefined.extend(list_aliases_of(local, Some(id)));
         }
         for (id, old, new) in diff_maps(&before.checks, &local.checks) {
             let versions = || old.into_iter().chain(new);
             targets.extend(versions().map(|check| check.definition.service_id.clone()));
-            if !versions().any(is_alias) {
-                continue;
-            }
-            affected.insert(id.clone());
-            if old.zip(new).is_none_or(|(old, new)| !Arc::ptr_eq(&old.definition, &new.definition))
-            {
-                is_all = true;
-                self.replace_alias(id, (old, new), node);
+            if versions().any(is_alias) {
+                let is_same =
+                    old.zip(new).is_some_and(|(old, new)| old.definition == new.definition);
+                if is_same { &mut affected } else { &mut redefined }.insert(id.clone());
             }
         }
-        if is_all {
-            self.collect_remote_nodes(node);
-            return AffectedAliases::All;
+        self.reindex(&redefined, (&before, local), node, tokens);
+        // Only the alias of a guard tells maintenance from a failure.
+        let mut owners = CheckOwners::new();
+        if !redefined.is_empty() || before.index.primaries != local.index.primaries {
+            let has_aliases = self.by_secret.iter().next().is_some();
+            let guards = if has_aliases { find_primary_guards(local) } else { CheckOwners::new() };
+            owners.extend(guards.symmetric_difference(&self.guards).cloned());
+            self.guards = guards;
         }
-        // An alias is itself a check of a target, which further aliases may mirror.
-        let mut visited = BTreeSet::new();
-        while let Some(target) = targets.pop() {
-            if !visited.insert(target.clone()) {
-                continue;
-            }
-            // The checks of the node count for each of its services.
-            let aliases: Vec<_> = match target {
-                Some(_) => self.by_local_target.get(target).collect(),
-                None => self.by_local_target.iter().map(|(_, id)| id).collect(),
-            };
-            let checks = aliases.iter().filter_map(|id| local.checks.get(*id));
-            targets.extend(checks.map(|check| check.definition.service_id.clone()));
-            affected.extend(aliases.into_iter().cloned());
+        if before.cluster_maintenance != local.cluster_maintenance {
+            owners.extend(self.guards.iter().cloned());
         }
-        AffectedAliases::Only(affected)
+        affected.extend(owners.iter().flat_map(|owner| list_aliases_of(local, owner.as_ref())));
+        affected.extend(redefined);
+        self.add_dependents(&affected, targets)
     }
 
-    fn replace_alias(
+    /// Returns the aliases that a change of this token affects.
+    pub(crate) fn find_affected_by_token(&self, secret: String) -> BTreeSet<CheckId> {
+        self.add_dependents(self.by_secret.get(secret), Vec::new())
+    }
+
+    /// Returns the aliases that a change of another node can affect.
+    pub(crate) fn find_affected_by_remote_nodes(&self) -> BTreeSet<CheckId> {
+        self.add_dependents(self.by_remote_node.iter().map(|(_, id)| id), Vec::new())
+    }
+
+    /// Returns whether `node` is beyond the number to which a client agent subscribes.
+    pub(super) fn is_excess_node(&self, node: &NodeName) -> bool {
+        let nodes = &self.remote_nodes;
+        ALIASED_NODES_MAX < nodes.len() && nodes.iter().nth(ALIASED_NODES_MAX) <= Some(node)
+    }
+
+    /// Replaces the entries that the aliases had in `before` with those in `after`.
+    fn reindex(
         &mut self,
-        id: &CheckId,
-        (old, new): (Option<&Arc<LocalCheck>>, Option<&Arc<LocalCheck>>),
+        aliases: &BTreeSet<CheckId>,
+        (before, after): (&LocalView, &LocalView),
         node: &NodeName,
+        tokens: &mut AliasTokens,
     ) {
-        let local_target = |check: &Arc<LocalCheck>| {
-            let (aliased, service) = check.definition.probe.alias_target()?;
-            aliased.is_none_or(|it| it == node).then(|| service.cloned())
-        };
-        self.aliases.remove(id);
-        self.aliases.extend(new.is_some_and(is_alias).then(|| id.clone()));
-        if let Some(target) = old.and_then(local_target) {
-            self.by_local_target.remove(target, id.clone());
+        let mut secrets = BTreeSet::new();
+        let mut nodes = BTreeSet::new();
+        for (view, is_current) in [(before, false), (after, true)] {
+            for (id, check) in aliases.iter().filter_map(|id| view.checks.get_key_value(id)) {
+                let Some((aliased, service)) = check.definition.probe.alias_target() else {
+                    continue;
+                };
+                let secret = token_secret(view, check);
+                self.by_secret.set(secret.to_owned(), id.clone(), is_current);
+                secrets.insert(secret);
+                if let Some(remote) = aliased.filter(|it| *it != node) {
+                    self.by_remote_node.set(remote.clone(), id.clone(), is_current);
+                    nodes.insert(remote);
+                } else {
+                    self.by_local_target.set(service.cloned(), id.clone(), is_current);
+                }
+            }
         }
-        if let Some(target) = new.and_then(local_target) {
-            self.by_local_target.insert(target, id.clone());
+        for secret in secrets {
+            if self.by_secret.contains_key(secret.to_owned()) {
+                tokens.watch(secret);
+            } else {
+                tokens.forget(secret);
+            }
+        }
+        for remote in nodes {
+            match (
+                self.remote_nodes.contains(remote),
+                self.by_remote_node.contains_key(remote.clone()),
+            ) {
+                (false, true) => Arc::make_mut(&mut self.remote_nodes).insert(remote.clone()),
+                (true, false) => Arc::make_mut(&mut self.remote_nodes).remove(remote),
+                (true, true) | (false, false) => continue,
+            };
         }
     }
 
-    fn collect_remote_nodes(&mut self, node: &NodeName) {
-        let checks = self.aliases.iter().filter_map(|id| self.indexed.checks.get(id));
-        let nodes = checks.filter_map(|check| check.definition.probe.alias_target()?.0);
-        self.remote_nodes = nodes.filter(|aliased| *aliased != node).cloned().collect();
-        self.excess_nodes = self.remote_nodes.iter().skip(ALIASED_NODES_MAX).cloned().collect();
+    /// Returns the existing `aliases`, and those that mirror one of them or of the `targets`.
+    fn add_dependents<'a>(
+        &'a self,
+        aliases: impl IntoIterator<Item = &'a CheckId>,
+        mut targets: Vec<Option<ServiceId>>,
+    ) -> BTreeSet<CheckId> {
+        let mut affected = BTreeSet::new();
+        let mut pending = Vec::from_iter(aliases);
+        let mut visited = CheckOwners::new();
+        loop {
+            // An alias is itself a check of a target, which further aliases may mirror.
+            let checks = pending.drain(..).filter_map(|id| self.indexed.checks.get(id));
+            for check in checks.filter(|check| is_alias(check)) {
+                affected.insert(check.definition.id.clone());
+                targets.push(check.definition.service_id.clone());
+            }
+            match targets.pop() {
+                None => return affected,
+                Some(target) if !visited.insert(target.clone()) => {}
+                // The checks of the node count for each of its services.
+                Some(None) => pending.extend(self.by_local_target.iter().map(|(_, id)| id)),
+                Some(service) => pending.extend(self.by_local_target.get(service)),
+            }
+        }
     }
+}
+
+fn list_aliases_of(local: &LocalView, owner: Option<&ServiceId>) -> impl Iterator<Item = CheckId> {
+    local.checks_of(owner).filter(|check| is_alias(check)).map(|check| check.definition.id.clone())
 }
 
 fn is_alias(check: &Arc<LocalCheck>) -> bool {

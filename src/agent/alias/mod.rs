@@ -11,7 +11,6 @@
 mod index;
 mod tokens;
 
-use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -25,9 +24,9 @@ use lictor_base::util::redact::redact_urls;
 use lictor_state::acl::{Authorizer, TokenError};
 use lictor_state::catalog::View;
 
-pub(crate) use crate::alias::index::{AffectedAliases, AliasIndex};
+pub(crate) use crate::alias::index::AliasIndex;
 pub(crate) use crate::alias::tokens::AliasTokens;
-use crate::lifecycle::{CheckOwners, Phase, find_primary_guards};
+use crate::lifecycle::Phase;
 use crate::{LocalCheck, LocalView};
 
 /// The status and output of an alias check.
@@ -65,20 +64,12 @@ impl Stage {
 /// node's name.
 pub(crate) fn reevaluate_alias_checks(
     local: &mut LocalView,
-    (index, affected): (&AliasIndex, &AffectedAliases),
+    (index, affected): (&AliasIndex, &BTreeSet<CheckId>),
     view: &View,
     node: &NodeName,
-    tokens: &mut AliasTokens,
+    tokens: &AliasTokens,
 ) -> bool {
-    let affected = match affected {
-        AffectedAliases::Only(ids) => ids,
-        AffectedAliases::All => {
-            let aliases = index.aliases.iter().filter_map(|id| local.checks.get(id));
-            tokens.watch(&aliases.map(|check| token_secret(local, check)).collect());
-            &index.aliases
-        }
-    };
-    let resolver = AliasResolver { local, index, view, node, tokens, guards: OnceCell::new() };
+    let resolver = AliasResolver { local, index, view, node, tokens };
     let evaluate = |id: &CheckId| (id.clone(), resolver.evaluate(id));
     let states: Vec<(CheckId, AliasState)> = affected.iter().map(evaluate).collect();
     let mut is_changed = false;
@@ -118,8 +109,6 @@ struct AliasResolver<'a> {
     view: &'a View,
     node: &'a NodeName,
     tokens: &'a AliasTokens,
-    /// The result of `find_primary_guards`, which visits all primaries.
-    guards: OnceCell<CheckOwners>,
 }
 
 /// A check that an alias mirrors.
@@ -239,7 +228,7 @@ impl<'a> AliasResolver<'a> {
     }
 
     fn guards_primary(&self, alias: &CheckId) -> bool {
-        let guards = self.guards.get_or_init(|| find_primary_guards(self.local));
+        let guards = &self.index.guards;
         self.local.checks.get(alias).is_some_and(|it| guards.contains(&it.definition.service_id))
     }
 
@@ -315,7 +304,7 @@ impl<'a> AliasResolver<'a> {
         }
         // A client agent lacks some or all checks of a node until its subscription is answered.
         if !self.view.can_answer_for_node(node.folded()) {
-            if !self.index.excess_nodes.contains(node) {
+            if !self.index.is_excess_node(node) {
                 return Err(AliasError::NodeUnavailable);
             }
             return Err(AliasError::Critical(format!(

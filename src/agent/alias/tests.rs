@@ -12,9 +12,10 @@ use lictor_state::catalog::view::ExcerptSet;
 use lictor_state::catalog::{Catalog, View};
 use lictor_state::publish::view_channel;
 
-use super::{AffectedAliases, AliasIndex, AliasTokens, reevaluate_alias_checks};
-use crate::fixture::{alias_check, check_id, format_local, node, service, ttl_check};
+use super::{AliasIndex, AliasTokens, reevaluate_alias_checks};
+use crate::fixture::{alias_check, check_id, format_local, node, service, service_id, ttl_check};
 use crate::local::{self, ExistingChecks};
+use crate::maintenance::build_service_maintenance_check;
 use crate::{DefinitionSource, LocalView, ScriptPolicy};
 
 /// Resolves a secret such as `service:db,node:n1` to a token that reads those names. The default
@@ -48,9 +49,38 @@ fn tokens() -> AliasTokens {
     AliasTokens::new(Arc::new(RulesInSecret), reader)
 }
 
-fn evaluate_all(local: &mut LocalView, index: &mut AliasIndex, view: &View) -> bool {
-    index.update(local, &node("n1"));
-    reevaluate_alias_checks(local, (index, &AffectedAliases::All), view, &node("n1"), &mut tokens())
+/// The state that the agent task of the node `n1` has about its aliases.
+struct Evaluator {
+    index: AliasIndex,
+    tokens: AliasTokens,
+}
+
+impl Evaluator {
+    fn new() -> Self {
+        Self { index: AliasIndex::default(), tokens: tokens() }
+    }
+
+    /// Evaluates the aliases that are affected since the last call, and returns their IDs.
+    fn refresh(&mut self, local: &mut LocalView, view: &View) -> Vec<String> {
+        let affected = self.index.update(local, &node("n1"), &mut self.tokens);
+        reevaluate_alias_checks(local, (&self.index, &affected), view, &node("n1"), &self.tokens);
+        // The results are no new change.
+        self.index.update(local, &node("n1"), &mut self.tokens);
+        affected.iter().map(ToString::to_string).collect()
+    }
+}
+
+/// Returns whether any alias has changed.
+fn evaluate_all(local: &mut LocalView, view: &View) -> bool {
+    let before = local.clone();
+    Evaluator::new().refresh(local, view);
+    *local != before
+}
+
+fn register(local: &mut LocalView, service: ServiceDefinition) {
+    let source = DefinitionSource::Http;
+    local::upsert_service(local, service, source, ExistingChecks::Drop, ScriptPolicy::Never)
+        .unwrap();
 }
 
 fn with_token(token: &str, check: CheckDefinition) -> CheckDefinition {
@@ -68,14 +98,7 @@ fn check(
     let mut local = LocalView::default();
     let policy = ScriptPolicy::Never;
     for service in services {
-        local::upsert_service(
-            &mut local,
-            service,
-            DefinitionSource::Http,
-            ExistingChecks::Keep,
-            policy,
-        )
-        .unwrap();
+        register(&mut local, service);
     }
     for check in checks {
         local::upsert_check(&mut local, check, DefinitionSource::Http, policy).unwrap();
@@ -83,10 +106,9 @@ fn check(
     for (id, status) in statuses {
         local::set_check_result(&mut local, &check_id(id), *status, format!("out of {id}"));
     }
-    let mut index = AliasIndex::default();
     let view = View::new(Catalog::default());
-    evaluate_all(&mut local, &mut index, &view);
-    let is_changed = evaluate_all(&mut local, &mut index, &view);
+    evaluate_all(&mut local, &view);
+    let is_changed = evaluate_all(&mut local, &view);
     assert!(!is_changed, "aliases did not converge: {}", format_local(&local));
     let rendered = format_local(&local);
     let lines: Vec<&str> = rendered.lines().filter(|line| line.contains("check alias")).collect();
@@ -241,26 +263,28 @@ fn only_remote_nodes_are_watched() {
         local::upsert_check(&mut local, check, DefinitionSource::Http, ScriptPolicy::Never)
             .unwrap();
     }
-    let mut index = AliasIndex::default();
-    index.update(&local, &node("n1"));
-    assert_eq!(index.remote_nodes, [node("n2")].into());
+    let mut evaluator = Evaluator::new();
+    let view = View::new(Catalog::default());
+    evaluator.refresh(&mut local, &view);
+    assert_eq!(*evaluator.index.remote_nodes, [node("n2")].into());
+    local.take_check(&check_id("a"));
+    evaluator.refresh(&mut local, &view);
+    assert!(evaluator.index.remote_nodes.is_empty());
 }
 
 #[test]
 fn alias_keeps_its_status_until_its_node_is_cached() {
     let mut local = LocalView::default();
-    let mut index = AliasIndex::default();
     let alias = alias_check("alias", Some("n2"), None);
     local::upsert_check(&mut local, alias, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
     local::set_check_result(&mut local, &check_id("alias"), HealthStatus::Passing, String::new());
     let cache = CachedCatalog::default().view(ExcerptSet::default());
-    assert!(!evaluate_all(&mut local, &mut index, &cache));
+    assert!(!evaluate_all(&mut local, &cache));
 }
 
 #[test]
 fn alias_of_a_node_beyond_the_limit_is_critical() {
     let mut local = LocalView::default();
-    let mut index = AliasIndex::default();
     for number in 0..=lictor_base::model::limits::ALIASED_NODES_MAX {
         let name = format!("m{number:03}");
         let alias = alias_check(&name, Some(&name), None);
@@ -269,48 +293,92 @@ fn alias_of_a_node_beyond_the_limit_is_critical() {
         local::set_check_result(&mut local, &check_id(&name), HealthStatus::Passing, String::new());
     }
     let cache = CachedCatalog::default().view(ExcerptSet::default());
-    evaluate_all(&mut local, &mut index, &cache);
+    evaluate_all(&mut local, &cache);
     let critical = local.checks.values().filter(|check| check.status == HealthStatus::Critical);
     let outputs: Vec<_> = critical.map(|check| &check.output).collect();
     assert_eq!(outputs, ["Node m512 is not watched: a client agent can mirror at most 512 nodes"]);
 }
 
 #[test]
-fn result_affects_only_the_aliases_that_lead_to_its_check() {
+fn change_affects_only_the_aliases_that_lead_to_it() {
     let mut local = LocalView::default();
     for (name, check) in [
         ("db", ttl_check("db", 1)),
         ("web", ttl_check("web", 1)),
-        ("a", alias_check("direct", None, Some("db"))),
+        ("a", with_token("service:db", alias_check("direct", None, Some("db")))),
         ("b", alias_check("nested", Some("N1"), Some("a"))),
         ("c", alias_check("other", None, Some("web"))),
         ("d", alias_check("remote", Some("n2"), Some("db"))),
     ] {
-        let service = service(name, vec![check]);
-        let source = DefinitionSource::Http;
-        local::upsert_service(
-            &mut local,
-            service,
-            source,
-            ExistingChecks::Keep,
-            ScriptPolicy::Never,
-        )
-        .unwrap();
+        register(&mut local, service(name, vec![check]));
     }
     let of_node = ttl_check("node", 1);
     local::upsert_check(&mut local, of_node, DefinitionSource::Http, ScriptPolicy::Never).unwrap();
-    let mut index = AliasIndex::default();
-    assert_eq!(index.update(&local, &node("n1")), AffectedAliases::All);
+    let mut evaluator = Evaluator::new();
+    let view = View::new(Catalog::default());
+    assert_eq!(evaluator.refresh(&mut local, &view), ["direct", "nested", "other", "remote"]);
     for (changed, expected) in
         [("db", "direct nested"), ("web", "other"), ("node", "direct nested other")]
     {
-        local::set_check_result(
-            &mut local,
-            &check_id(changed),
-            HealthStatus::Passing,
-            String::new(),
-        );
-        let expected = AffectedAliases::Only(expected.split(' ').map(check_id).collect());
-        assert_eq!(index.update(&local, &node("n1")), expected);
+        let id = check_id(changed);
+        local::set_check_result(&mut local, &id, HealthStatus::Passing, String::new());
+        assert_eq!(evaluator.refresh(&mut local, &view).join(" "), expected);
+    }
+    register(&mut local, service("e", vec![alias_check("new", None, Some("web"))]));
+    assert_eq!(evaluator.refresh(&mut local, &view), ["new"]);
+    let of_token = evaluator.index.find_affected_by_token("service:db".to_owned());
+    assert_eq!(of_token, ["direct", "nested"].map(check_id).into());
+    assert_eq!(evaluator.index.find_affected_by_remote_nodes(), [check_id("remote")].into());
+}
+
+#[test]
+fn evaluating_the_affected_aliases_equals_evaluating_all() {
+    const NAMES: [&str; 5] = ["a", "b", "c", "d", "private"];
+    const TOKENS: [&str; 4] = ["", "", "service:a,service:b,node:n1", "deleted"];
+    let view = View::new(Catalog::default());
+    for seed in 0..50 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut local = LocalView::default();
+        let mut evaluator = Evaluator::new();
+        for step in 0..100 {
+            let [name, target] = [(); 2].map(|()| rng.choice(NAMES).unwrap());
+            let [own_token, token] = [(); 2].map(|()| rng.choice(TOKENS).unwrap().to_owned());
+            let alias = alias_check(&format!("alias-{name}"), None, Some(target));
+            let source = rng.choice([DefinitionSource::Http, DefinitionSource::File]).unwrap();
+            match rng.u8(..7) {
+                0 | 1 => {
+                    let mut checks = vec![ttl_check(name, 1), with_token(&own_token, alias)];
+                    checks.retain(|_| rng.u8(..4) > 0);
+                    let mut service = ServiceDefinition { token, ..service(name, checks) };
+                    service.failback.0 = rng.u8(..3) > 0;
+                    let existing = ExistingChecks::Keep;
+                    local::upsert_service(
+                        &mut local,
+                        service,
+                        source,
+                        existing,
+                        ScriptPolicy::Never,
+                    )
+                    .unwrap();
+                }
+                2 => _ = local.take_service(&service_id(name)),
+                3 => _ = local.take_check(&alias.id),
+                4 => local.service_token = token,
+                5 => {
+                    let check = build_service_maintenance_check(&service_id(name), "").unwrap();
+                    // The service may be missing.
+                    if !local.take_check(&check.id) {
+                        _ = local::upsert_check(&mut local, check, source, ScriptPolicy::Never);
+                    }
+                }
+                _ => {
+                    let status = rng.choice([HealthStatus::Passing, HealthStatus::Critical]);
+                    let output = step.to_string();
+                    local::set_check_result(&mut local, &check_id(name), status.unwrap(), output);
+                }
+            }
+            evaluator.refresh(&mut local, &view);
+            assert!(!evaluate_all(&mut local, &view), "seed {seed}, step {step}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Tracks the permissions of the tokens with which alias checks are evaluated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::stream::{self, AbortHandle, BoxStream, SelectAll};
@@ -25,23 +25,21 @@ impl AliasTokens {
         Self { resolver, reader, watches, changes, permissions }
     }
 
-    /// Watches exactly `secrets` from now on.
-    pub(crate) fn watch(&mut self, secrets: &BTreeSet<&str>) {
-        let is_used = |secret: &String| secrets.contains(secret.as_str());
-        for (_, (_, abort)) in self.watches.iter().filter(|(secret, _)| !is_used(secret)) {
+    pub(super) fn watch(&mut self, secret: &str) {
+        self.watches.entry(secret.to_owned()).or_insert_with(|| {
+            let token = TokenWatch::new(&self.resolver, Principal::from_secret(Some(secret)));
+            let (changes, abort) =
+                stream::abortable(stream_changes(token.clone(), self.reader.clone()));
+            let secret = secret.to_owned();
+            self.changes.push(changes.map(move |change| (secret.clone(), change)).boxed());
+            (token, abort)
+        });
+    }
+
+    pub(super) fn forget(&mut self, secret: &str) {
+        self.permissions.remove(secret);
+        if let Some((_, abort)) = self.watches.remove(secret) {
             abort.abort();
-        }
-        self.watches.retain(|secret, _| is_used(secret));
-        self.permissions.retain(|secret, _| is_used(secret));
-        for &secret in secrets {
-            self.watches.entry(secret.to_owned()).or_insert_with(|| {
-                let token = TokenWatch::new(&self.resolver, Principal::from_secret(Some(secret)));
-                let (changes, abort) =
-                    stream::abortable(stream_changes(token.clone(), self.reader.clone()));
-                let secret = secret.to_owned();
-                self.changes.push(changes.map(move |change| (secret.clone(), change)).boxed());
-                (token, abort)
-            });
         }
     }
 
@@ -54,12 +52,13 @@ impl AliasTokens {
         }
     }
 
-    /// Waits until a token has been fetched or has changed. Cancel-safe.
-    pub(crate) async fn changed(&mut self) {
+    /// Waits until a token has been fetched or has changed, and returns its secret. Cancel-safe.
+    pub(crate) async fn changed(&mut self) -> String {
         let Some((secret, resolution)) = self.changes.next().await else {
             return std::future::pending().await;
         };
-        self.permissions.insert(secret, resolution);
+        self.permissions.insert(secret.clone(), resolution);
+        secret
     }
 }
 

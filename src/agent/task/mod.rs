@@ -139,7 +139,7 @@ pub(crate) struct AgentTask {
     proposer: Arc<dyn Proposer>,
     /// The remote nodes that alias checks refer to, and a waiter that wakes when one of them
     /// changes.
-    aliased_nodes: (BTreeSet<NodeName>, Option<TopicWaiter>),
+    aliased_nodes: (Arc<BTreeSet<NodeName>>, Option<TopicWaiter>),
     clock: AgentClock,
     tasks: TaskTracker,
     /// Whether `run` has been called before. `run` is called again only after a panic, and must
@@ -209,7 +209,7 @@ impl AgentTask {
             reap_due: now.after(REAP_INTERVAL),
             reader,
             proposer,
-            aliased_nodes: (BTreeSet::new(), None),
+            aliased_nodes: Default::default(),
             clock,
             tasks,
             is_interrupted: false,
@@ -269,8 +269,8 @@ impl AgentTask {
                     }
                     None => is_open = false,
                 },
-                () = self.alias_tokens.changed() => self.handle_alias_input_change(),
-                () = wait_for_aliased_node_change(&mut self.aliased_nodes.1) => self.handle_alias_input_change(),
+                secret = self.alias_tokens.changed() => self.handle_alias_token_change(secret),
+                () = wait_for_aliased_node_change(&mut self.aliased_nodes.1) => self.handle_aliased_node_change(),
                 () = self.clock.sleep_until_deadline(next) => {}
             }
             stalls.watch(self.run_due_timers()).await;

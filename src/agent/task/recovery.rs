@@ -3,8 +3,6 @@
 //! A panic in a request or a probe fails only that request or check. After any other panic, the
 //! task restarts from the current `LocalView`.
 
-use std::collections::BTreeSet;
-
 use lictor_base::model::name::CheckId;
 use lictor_base::model::report::recent_changes::Author;
 use lictor_base::supervise::catch_panic_async;
@@ -47,7 +45,7 @@ impl AgentTask {
         self.tracker = CheckTracker::new(self.options.seed, self.options.check_concurrency);
         self.tracker.reconcile_with_local_view(&self.local, self.clock.now());
         self.alias_index = alias::AliasIndex::default();
-        self.aliased_nodes = (BTreeSet::new(), None);
+        self.aliased_nodes = Default::default();
         self.refresh_alias_checks();
         for id in self.local.checks.clone().keys() {
             self.schedule_persisting_state(id, STATES_WRITE_DELAY);

@@ -1,7 +1,7 @@
 //! Applies check results to the `LocalView`, publishes it, and decides whether to trigger a catalog
 //! sync.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::process::wall_time;
 use lictor_state::catalog::reply::Topic;
 
-use crate::alias::AffectedAliases;
+use crate::alias::AliasIndex;
 use crate::lifecycle::result_lifetime;
 use crate::local::{self, CheckChange};
 use crate::store::PersistedCheckState;
@@ -164,29 +164,35 @@ impl AgentTask {
 
     /// Re-evaluates the alias checks after a local change, and returns whether any changed.
     pub(super) fn refresh_alias_checks(&mut self) -> bool {
-        let affected = self.alias_index.update(&self.local, &self.options.node);
-        self.reevaluate_alias_checks(&affected)
+        self.reevaluate_alias_checks(|_| BTreeSet::new())
     }
 
-    fn reevaluate_alias_checks(&mut self, affected: &AffectedAliases) -> bool {
-        if *affected == AffectedAliases::All
-            && self.alias_index.remote_nodes != self.aliased_nodes.0
-        {
-            let nodes = self.alias_index.remote_nodes.clone();
+    /// Re-evaluates the aliases that local changes affect, and those that `select` returns.
+    fn reevaluate_alias_checks(
+        &mut self,
+        select: impl FnOnce(&AliasIndex) -> BTreeSet<CheckId>,
+    ) -> bool {
+        let mut affected =
+            self.alias_index.update(&self.local, &self.options.node, &mut self.alias_tokens);
+        affected.extend(select(&self.alias_index));
+        let nodes = &self.alias_index.remote_nodes;
+        if std::mem::replace(&mut self.aliased_nodes.0, Arc::clone(nodes)) != *nodes {
             let topics: Vec<Topic> = nodes.iter().cloned().map(Topic::Node).collect();
             // Register the waiter before reading the catalog, so that no change is missed in
             // between.
-            let waiter = (!topics.is_empty()).then(|| self.reader.register_waiter(topics));
-            self.proposer.subscribe_to_nodes(&nodes);
-            self.aliased_nodes = (nodes, waiter);
+            self.aliased_nodes.1 =
+                (!topics.is_empty()).then(|| self.reader.register_waiter(topics));
+            self.proposer.subscribe_to_nodes(nodes);
+            // The previous waiter may have had a change to report, and the excess nodes may differ.
+            affected.extend(self.alias_index.find_affected_by_remote_nodes());
         }
         let view = self.reader.load();
         let is_changed = alias::reevaluate_alias_checks(
             &mut self.local,
-            (&self.alias_index, affected),
+            (&self.alias_index, &affected),
             &view,
             &self.options.node,
-            &mut self.alias_tokens,
+            &self.alias_tokens,
         );
         if is_changed {
             self.tracker.reconcile_with_local_view(&self.local, self.clock.now());
@@ -194,10 +200,14 @@ impl AgentTask {
         is_changed
     }
 
-    /// Re-evaluates the alias checks after a change of a remote node or of a token.
-    pub(super) fn handle_alias_input_change(&mut self) {
-        self.alias_index.update(&self.local, &self.options.node);
-        if self.reevaluate_alias_checks(&AffectedAliases::All) {
+    pub(super) fn handle_aliased_node_change(&mut self) {
+        if self.reevaluate_alias_checks(AliasIndex::find_affected_by_remote_nodes) {
+            self.publish_local_view(PublishTo::Catalog);
+        }
+    }
+
+    pub(super) fn handle_alias_token_change(&mut self, secret: String) {
+        if self.reevaluate_alias_checks(|index| index.find_affected_by_token(secret)) {
             self.publish_local_view(PublishTo::Catalog);
         }
     }
