@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use imbl::OrdMap;
 use lictor_base::model::check::Check;
 use lictor_base::model::external::ExternalCheckSettings;
 use lictor_base::model::health::HealthStatus;
@@ -14,8 +15,9 @@ use lictor_base::model::marker::NOT_CHECKED_PREFIX;
 use lictor_base::model::name::{CheckId, NodeName};
 use lictor_base::model::time::Now;
 use lictor_state::catalog::command::{CheckRegistration, Registration, Transaction};
+use lictor_state::catalog::diff::diff_maps;
 use lictor_state::catalog::operation::{TxnOperation, TxnSubject};
-use lictor_state::catalog::state::NodeEntry;
+use lictor_state::catalog::state::{NodeEntry, NodeTable};
 use lictor_state::catalog::{Command, View};
 
 use crate::schedule::{CheckSchedule, DueRun, ProbeLane, QueueId, SlotSource};
@@ -29,6 +31,8 @@ pub struct ExternalMonitor {
     keys: BTreeMap<(NodeName, CheckId), CheckId>,
     checks: BTreeMap<CheckId, MonitoredCheck>,
     last_key: u64,
+    /// The nodes at the last update, or none if consul-esm ran their checks.
+    followed: NodeTable,
 }
 
 struct MonitoredCheck {
@@ -50,30 +54,45 @@ impl ExternalMonitor {
     #[must_use]
     pub fn new(settings: ExternalCheckSettings, running_max: CheckConcurrency) -> Self {
         let schedule = CheckSchedule::new(0, running_max);
-        Self { settings, schedule, keys: BTreeMap::new(), checks: BTreeMap::new(), last_key: 0 }
+        Self {
+            settings,
+            schedule,
+            keys: BTreeMap::new(),
+            checks: BTreeMap::new(),
+            last_key: 0,
+            followed: NodeTable::new(),
+        }
     }
 
     /// Follows the catalog. A check that is new, or was registered again, runs at once.
     pub fn update(&mut self, view: &View, now: Now) {
-        let mut obsolete = std::mem::take(&mut self.keys);
-        let is_active = !view.has_external_monitor();
-        let nodes = view.nodes().filter(|it| is_active && it.is_external());
-        for check in nodes.flat_map(|entry| entry.checks.values()) {
-            let name = (check.node.clone(), check.id.clone());
-            let known = obsolete.get(&name).and_then(|key| self.checks.get_mut(key));
-            let key = match known.filter(|it| it.is_unchanged(check)) {
-                Some(known) => {
-                    known.stored = Arc::clone(check);
-                    obsolete.remove(&name)
-                }
-                None => self.insert(check, now),
-            };
-            self.keys.extend(key.map(|key| (name, key)));
+        let nodes =
+            if view.has_external_monitor() { NodeTable::new() } else { view.node_table().clone() };
+        let before = std::mem::replace(&mut self.followed, nodes.clone());
+        let no_checks = OrdMap::new();
+        for (node, old, new) in diff_maps(&before, &nodes) {
+            let [old, new] = [old, new].map(|entry| {
+                entry.filter(|it| it.is_external()).map_or(&no_checks, |it| &it.checks)
+            });
+            for (id, _, check) in diff_maps(old, new) {
+                self.follow_check((node.clone(), id.clone()), check, now);
+            }
         }
-        for key in obsolete.values() {
-            self.schedule.remove(key);
-            self.checks.remove(key);
+    }
+
+    fn follow_check(&mut self, name: (NodeName, CheckId), check: Option<&Arc<Check>>, now: Now) {
+        let known = self.keys.get(&name).and_then(|key| self.checks.get_mut(key));
+        if let Some((known, check)) = known.zip(check).filter(|(it, check)| it.is_unchanged(check))
+        {
+            known.stored = Arc::clone(check);
+            return;
         }
+        if let Some(key) = self.keys.remove(&name) {
+            self.schedule.remove(&key);
+            self.checks.remove(&key);
+        }
+        let key = check.and_then(|check| self.insert(check, now));
+        self.keys.extend(key.map(|key| (name, key)));
     }
 
     fn insert(&mut self, check: &Arc<Check>, now: Now) -> Option<CheckId> {
@@ -137,7 +156,7 @@ impl ExternalMonitor {
 
 impl MonitoredCheck {
     fn is_unchanged(&self, check: &Arc<Check>) -> bool {
-        Arc::ptr_eq(&self.stored, check)
+        self.stored == *check
             || (self.status == check.status
                 && self.stored.create_revision == check.create_revision
                 && self.stored.definition == check.definition)
@@ -205,3 +224,49 @@ impl SlotSource for HealthStatus {
 
 /// The minimum time between two writes that change only the output of a failing check.
 const OUTPUT_DELAY: Duration = Duration::from_secs(300);
+
+#[cfg(test)]
+mod tests {
+    use lictor_base::model::check::ExternalCheckDefinition;
+    use lictor_base::model::external::EXTERNAL_NODE_META_KEY;
+    use lictor_base::model::number::Revision;
+    use lictor_state::catalog::Catalog;
+    use lictor_state::catalog::apply::apply;
+
+    use super::*;
+    use crate::fixture::{check_id, node, node_info};
+
+    fn register(catalog: &mut Catalog, number: u64) {
+        let mut info = node_info();
+        info.id.clear();
+        info.meta.insert(EXTERNAL_NODE_META_KEY.to_owned(), "true".to_owned());
+        let definition = ExternalCheckDefinition {
+            tcp: "127.0.0.1:1".to_owned(),
+            interval: Duration::from_secs(10),
+            ..ExternalCheckDefinition::default()
+        };
+        let check = CheckRegistration {
+            definition: Some(definition.into()),
+            ..CheckRegistration::new(check_id("tcp"), HealthStatus::Passing)
+        };
+        let node = node(&format!("n{number}"));
+        let registration =
+            Registration { node, node_info: Some(info), service: None, checks: vec![check] };
+        apply(catalog, Revision(number), Now(0), &Command::Register(Box::new(registration)));
+    }
+
+    #[test]
+    fn new_check_does_not_visit_the_others() {
+        let mut catalog = Catalog::default();
+        (1..1_000).for_each(|number| register(&mut catalog, number));
+        let mut monitor =
+            ExternalMonitor::new(ExternalCheckSettings::default(), CheckConcurrency::MAX);
+        monitor.update(&View::new(catalog.clone()), Now(0));
+        assert_eq!(monitor.keys.len(), 999);
+        // Each check that an update visits gets a key again, so the keys count the visits.
+        monitor.keys.clear();
+        register(&mut catalog, 1_000);
+        monitor.update(&View::new(catalog), Now(0));
+        assert_eq!(monitor.keys.len(), 1);
+    }
+}

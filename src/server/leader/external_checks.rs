@@ -82,7 +82,7 @@ fn describe_lateness() -> AgentProblem {
     AgentProblem::warning("external checks", cause, "lower the timeouts of the failing checks")
 }
 
-/// Each update visits every node and every external check.
+/// One update covers all changes of the catalog within this time.
 const UPDATE_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// Starts the probes of a large site in batches, which saves wakeups.
 const BATCH_DELAY: Duration = Duration::from_millis(20);
