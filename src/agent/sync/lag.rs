@@ -26,6 +26,7 @@ use lictor_state::publish::ViewReader;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use crate::sync::preview::IncrementalPreview;
 use crate::sync::task::Generation;
 use crate::{AgentOptions, LocalView};
 
@@ -53,7 +54,7 @@ impl LagMonitor {
     pub(super) async fn run(mut self) {
         let AgentOptions { node, node_info, .. } = &*self.options;
         let mut entry_change = self.reader.register_waiter(vec![Topic::Node(node.clone())]);
-        let mut compared: Option<(Arc<LocalView>, Option<Arc<NodeEntry>>)> = None;
+        let mut preview = IncrementalPreview::default();
         let mut first_seen = BTreeMap::<Difference, Instant>::new();
         let mut leader_since = None;
         loop {
@@ -61,20 +62,15 @@ impl LagMonitor {
             let local = self.local.load_full();
             let view = self.reader.load_full();
             let now = Instant::now();
-            let entry = view.node(node.folded()).cloned();
-            let is_unchanged = compared.take().is_some_and(|(old_local, old_entry)| {
-                old_entry.as_ref().map(Arc::as_ptr) == entry.as_ref().map(Arc::as_ptr)
-                    && old_local.differs_only_in_output(&local)
-            });
-            if view.is_ready() && !is_unchanged && !local.awaits_address(&self.options) {
-                let commands = local.preview_sync(&view, node, node_info);
+            if view.is_ready() && !local.awaits_address(&self.options) {
+                let entry = view.node(node.folded());
+                let commands = preview.advance(&local, entry, (node, node_info));
                 let before = std::mem::take(&mut first_seen);
-                for difference in find_differences(&commands, entry.as_deref()) {
+                for difference in find_differences(&commands, entry.map(AsRef::as_ref)) {
                     let since = before.get(&difference).copied().unwrap_or(now);
                     first_seen.insert(difference, since);
                 }
             }
-            compared = view.is_ready().then_some((local, entry));
             drop(view);
             let has_leader = self.proposer.leader_contact().has_leader && !first_seen.is_empty();
             leader_since = has_leader.then(|| leader_since.unwrap_or(now));
@@ -137,6 +133,9 @@ fn find_differences(commands: &[Command], entry: Option<&NodeEntry>) -> BTreeSet
         }
     }
     let DifferenceFinder { mut differences, rewritten, .. } = finder;
+    if differences.is_empty() {
+        return differences;
+    }
     let excluding = entry.into_iter().flat_map(|it| it.checks.values());
     let excluding = excluding.filter(|it| it.status == Critical && !rewritten.contains(&it.id));
     let excluded: BTreeSet<_> = excluding.map(|it| it.service.as_ref().map(|it| &it.id)).collect();
@@ -231,7 +230,7 @@ const LAG_MAX: Duration = Duration::from_secs(30);
 /// The time in which an agent syncs its changes after an election.
 const RETRY_TIME: Duration = Duration::from_secs(10);
 
-/// Limits the cost of the comparisons on a node whose checks keep changing.
+/// One comparison covers all changes within this time.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The interval while a difference is reported, so that the report ends soon after its cause.

@@ -18,6 +18,7 @@ use super::{DesiredState, SyncPlan, SyncScope, encoded_size_max};
 use crate::fixture::{check_id, format_catalog, node, node_info, service, service_id, ttl_check};
 use crate::local::{self, ExistingChecks};
 use crate::sync::FileMarks;
+use crate::sync::preview::IncrementalPreview;
 use crate::{DefinitionSource, LocalView, ScriptPolicy};
 
 fn local_view(services: Vec<ServiceDefinition>, checks: Vec<CheckDefinition>) -> LocalView {
@@ -455,4 +456,46 @@ fn incremental_scope_contains_only_changes() {
     local::set_check_result(&mut local, &check_id("c2500"), HealthStatus::Passing, String::new());
     let changed = SyncScope::from_changes((&entry, &before), (&entry, &local));
     assert_eq!(changed, SyncScope::from_checks(&[check_id("c2500")].into()));
+}
+
+#[test]
+fn incremental_preview_equals_full_preview() {
+    let node = node("n1");
+    let node_info = node_info();
+    let format =
+        |commands: &[Command]| commands.iter().map(format_command).collect::<BTreeSet<_>>();
+    for seed in 0..200 {
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut local = LocalView::default();
+        let mut catalog = Catalog::default();
+        let mut preview = IncrementalPreview::default();
+        for step in 0..30 {
+            for _ in 0..rng.u8(1..4) {
+                mutate_randomly(&mut local, &mut catalog, &mut rng);
+            }
+            let full = local.preview_sync(&catalog, &node, &node_info);
+            let entry = catalog.node(node.folded());
+            let found = preview.advance(&Arc::new(local.clone()), entry, (&node, &node_info));
+            assert_eq!(format(&found), format(&full), "{seed} {step}");
+            apply_commands(&mut catalog, full.into_iter().filter(|_| rng.bool()));
+        }
+    }
+}
+
+#[test]
+fn incremental_preview_compares_only_changes() {
+    let mut local =
+        local_view(Vec::new(), (0..1_000).map(|n| ttl_check(&format!("c{n}"), 1)).collect());
+    let node = node("n1");
+    let node_info = node_info();
+    let mut catalog = Catalog::default();
+    apply_commands(&mut catalog, local.preview_sync(&Catalog::default(), &node, &node_info));
+    let entry = catalog.node("n1");
+    let mut preview = IncrementalPreview::default();
+    assert_eq!(preview.advance(&Arc::new(local.clone()), entry, (&node, &node_info)), []);
+    local::set_check_result(&mut local, &check_id("c7"), HealthStatus::Passing, String::new());
+    assert_eq!(
+        preview.select_scope(&local, entry),
+        SyncScope::from_checks(&[check_id("c7")].into())
+    );
 }

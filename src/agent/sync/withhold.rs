@@ -47,12 +47,10 @@ pub(super) fn is_registration_withheld(
 /// Returns whether the instance's address is about to change, while none of its periodic checks is in
 /// the catalog. That happens if a move also changes their IDs.
 fn is_unchecked_move(id: &ServiceId, entry: &NodeEntry, local: &LocalView) -> bool {
-    let is_own_periodic = |stored: &Check| {
-        stored.service.as_ref().is_some_and(|it| it.id == *id)
-            && local.checks.get(&stored.id).is_some_and(|it| it.definition.probe.timing().is_some())
-    };
+    let periodic = local.checks_of(Some(id)).filter(|it| it.definition.probe.timing().is_some());
+    let mut stored_checks = periodic.filter_map(|it| entry.checks.get(&it.definition.id));
     entry.services.get(id).is_some_and(|stored| local.has_moved_from(stored))
-        && !entry.checks.values().any(|it| is_own_periodic(it))
+        && !stored_checks.any(|check| check.service.as_ref().is_some_and(|it| it.id == *id))
 }
 
 /// Returns whether another check keeps the instance at its old address, to which the results of
