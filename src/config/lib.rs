@@ -69,6 +69,8 @@ mod acl;
 
 mod build;
 
+mod named_paths;
+
 mod outline;
 
 pub use self::accepted::ConfigFiles;

@@ -6,7 +6,6 @@
     reason = "`ConfigError` already includes the path and adds its own hints"
 )]
 
-use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::fmt;
 use std::fs::{self, File};
@@ -24,6 +23,7 @@ use crate::accepted::{ConfigFile, ConfigFiles, FileContent, is_definition_key};
 use crate::definition::service::SERVICE_SCHEMA;
 use crate::error::{ConfigError, SourceLocation};
 use crate::flags::flag_to_document;
+use crate::named_paths::NamedPaths;
 use crate::outline::{ConfigOutline, is_secret_key};
 use crate::schema::ignore_reason::{self, IgnoredKeys};
 use crate::schema::keys::CONFIG_SCHEMA;
@@ -126,19 +126,11 @@ pub(crate) fn read_and_merge(sources: &ConfigSources, substitutes: &Substitutes)
         files: ConfigFiles::default(),
         no_effect_keys: IgnoredKeys::new(),
     };
-    let last_positions: HashMap<PathBuf, usize> = (sources.paths.iter().enumerate().skip(1))
-        .filter_map(|(index, path)| Some((fs::canonicalize(path).ok()?, index)))
-        .collect();
+    let named = NamedPaths::new(&sources.paths, |path| fs::canonicalize(path).ok());
     for (index, path) in sources.paths.iter().enumerate() {
-        // A file that is named twice is read once, and still overrides the files in between.
-        let is_named_later = |file: &Path| {
-            let names = [file.to_owned(), file.with_file_name(".")];
-            let mut names = names.into_iter().flat_map(fs::canonicalize);
-            index + 1 < sources.paths.len()
-                && names.any(|name| last_positions.get(&name).is_some_and(|last| *last > index))
-        };
         for (file, format) in merged.list_files(path, sources) {
-            if !is_named_later(&file) {
+            // A file that is named twice is read once, and still overrides the files in between.
+            if !named.is_named_after(&file, index) {
                 merged.add_file(&file, format, substitutes);
             }
         }

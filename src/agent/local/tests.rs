@@ -146,3 +146,23 @@ fn definition_count_is_limited() {
     upsert_service(&mut local, definition, DefinitionSource::Http, ExistingChecks::Keep, policy)
         .unwrap();
 }
+
+#[test]
+fn lookup_and_removal_visit_only_the_checks_of_their_service() {
+    let mut local = LocalView::default();
+    for number in 0..1_000 {
+        let definition = service(&format!("s{number}"), vec![ttl_check(&format!("c{number}"), 1)]);
+        let origin = DefinitionSource::Http;
+        upsert_service(&mut local, definition, origin, ExistingChecks::Keep, ScriptPolicy::Never)
+            .unwrap();
+    }
+    // Without the index knowing, every check that an operation visits now belongs to one service.
+    let owner = service_id("s7");
+    for id in local.checks.clone().keys() {
+        let definition = &mut Arc::make_mut(&mut local.checks[id]).definition;
+        Arc::make_mut(definition).service_id = Some(owner.clone());
+    }
+    assert_eq!(local.checks_of(Some(&owner)).count(), 1);
+    remove_service(&mut local, &owner).unwrap();
+    assert_eq!(local.checks.len(), 999);
+}

@@ -174,3 +174,18 @@ fn next_deadline_is_earliest_expiry() {
     let _ = timers.poll(Now(8), &View::new(catalog), []);
     assert_eq!((timers.count(), timers.next_deadline()), (1, Some(Now(120_007))));
 }
+
+#[test]
+fn new_session_does_not_visit_the_others() {
+    let mut catalog = catalog_with_node();
+    for number in 0..1_000 {
+        create_session(&mut catalog, number, "10s");
+    }
+    let mut timers = SessionTimers::default();
+    assert!(timers.poll(Now(0), &View::new(catalog.clone()), []).is_empty());
+    // Each session that a poll visits gets a timer again, so the timers count the visits.
+    timers.timers.clear();
+    create_session(&mut catalog, 1_000, "10s");
+    assert!(timers.poll(Now(0), &View::new(catalog), []).is_empty());
+    assert_eq!(timers.count(), 1);
+}
