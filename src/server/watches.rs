@@ -25,7 +25,6 @@ use lictor_base::supervise::TaskGroup;
 use lictor_base::util::backoff::Backoff;
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -151,11 +150,11 @@ impl WatchRunner {
             let answer = self.fetch_next(watch, progress, is_denied).await;
             let was_failing = std::mem::replace(is_failing, answer.is_err());
             match answer {
-                Ok((index, value)) => {
+                Ok((index, json)) => {
                     if let Some(data) =
-                        progress.advance_and_extract_changes(&watch.query, index, value)
+                        progress.advance_and_extract_changes(&watch.query, index, json)
                     {
-                        return Update { index, body: format!("{data}\n") };
+                        return Update { index, body: data + "\n" };
                     }
                 }
                 Err(error) => {
@@ -193,7 +192,7 @@ impl WatchRunner {
         watch: &WatchDefinition,
         progress: &WatchProgress,
         is_denied: &mut bool,
-    ) -> Result<(u64, Value), String> {
+    ) -> Result<(u64, String), String> {
         let query = self.run_blocking_query(watch, progress.index, is_denied);
         if !watch.query.is_for_problems() {
             return query.await;
@@ -203,7 +202,7 @@ impl WatchRunner {
         }
         let answer = timeout(POLL_TIMEOUT, query).await;
         let answer = answer.unwrap_or_else(|_| Err("the request timed out".to_owned()));
-        answer.or_else(|error| Ok((0, build_failure_overview(&error))))
+        answer.or_else(|error| Ok((0, build_failure_overview(&error).to_string())))
     }
 
     async fn run_blocking_query(
@@ -211,7 +210,7 @@ impl WatchRunner {
         watch: &WatchDefinition,
         index: u64,
         is_denied: &mut bool,
-    ) -> Result<(u64, Value), String> {
+    ) -> Result<(u64, String), String> {
         let query = &watch.query;
         let encode = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
         let mut uri = format!("{}{}?index={index}", query.route, encode(&query.subject));
@@ -236,16 +235,15 @@ impl WatchRunner {
         if *is_denied && !was_denied {
             tracing::warn!(watch = watch.name, "{PREFIX_DENIED_MESSAGE}");
         }
+        let convert = |body| query.convert_response(body).map_err(|error| error.to_string());
         match (head.status, index) {
-            (StatusCode::OK, Some(index)) => {
-                Ok((index, serde_json::from_slice(&body).map_err(|error| error.to_string())?))
-            }
+            (StatusCode::OK, Some(index)) => Ok((index, convert(Some(&body))?)),
             (StatusCode::NOT_FOUND, Some(_))
                 if denied.is_some_and(|it| it == WHOLE_PREFIX_DENIED) =>
             {
                 Err(LIST_DENIED_MESSAGE.to_owned())
             }
-            (StatusCode::NOT_FOUND, Some(index)) => Ok((index, Value::Null)),
+            (StatusCode::NOT_FOUND, Some(index)) => Ok((index, convert(None)?)),
             (status, _) => Err(format!("{status}: {}", String::from_utf8_lossy(&body))),
         }
     }

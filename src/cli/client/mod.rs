@@ -497,10 +497,11 @@ pub(super) fn decode_json<T: serde::de::DeserializeOwned>(
     context: &str,
     body: &[u8],
 ) -> Result<T, CliError> {
-    serde_json::from_slice(body).map_err(|error| CliError::InvalidResponse {
-        context: context.to_owned(),
-        reason: error.to_string(),
-    })
+    serde_json::from_slice(body).map_err(|error| invalid_json_error(context, &error))
+}
+
+pub(super) fn invalid_json_error(context: &str, error: &serde_json::Error) -> CliError {
+    CliError::InvalidResponse { context: context.to_owned(), reason: error.to_string() }
 }
 
 fn hint_header(response: &reqwest::Response) -> Option<String> {

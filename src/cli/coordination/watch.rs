@@ -18,7 +18,9 @@ use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 
 use crate::arguments::parse_go_bool;
-use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json, endpoint};
+use crate::client::{
+    AgentClient, ApiRequest, ClientFlags, decode_json, endpoint, invalid_json_error,
+};
 use crate::coordination::kv::key_url_path;
 use crate::error::CliError;
 use crate::output::Output;
@@ -100,9 +102,9 @@ async fn watch_loop(
         }
         let fetch = async {
             if query.is_for_problems() {
-                poll_problems(client, &request, progress.previous.is_none()).await
+                poll_problems(client, query, &request, progress.previous.is_none()).await
             } else {
-                fetch_watched_data(client, &request).await
+                fetch_watched_data(client, query, &request).await
             }
         };
         let answer = tokio::select! {
@@ -111,7 +113,7 @@ async fn watch_loop(
             _ = signals.wait_for_terminating_signal() => return Ok(()),
             answer = fetch => answer,
         };
-        let (next, value) = match answer {
+        let (next, json) = match answer {
             Ok(answer) => answer,
             Err(error @ CliError::Unreachable { .. }) if progress.previous.is_none() => {
                 return Err(error);
@@ -132,8 +134,11 @@ async fn watch_loop(
         };
         failures = 0;
         has_warned = has_warned || client.warn_if_prefix_denied(output);
-        let Some(data) = progress.advance_and_extract_changes(query, next, value) else { continue };
-        let Some(handler) = handler else { return output.print_json_indented(&data, "    ") };
+        let Some(data) = progress.advance_and_extract_changes(query, next, json) else { continue };
+        let Some(handler) = handler else {
+            let value: Value = decode_json(ERROR_CONTEXT, data.as_bytes())?;
+            return output.print_json_indented(&value, "    ");
+        };
         let Some(status) = run_handler(&data, next, handler, &mut signals).await? else {
             return Ok(());
         };
@@ -146,41 +151,40 @@ async fn watch_loop(
 /// Converts a failure to a problem, unless the agent is unreachable from the start.
 async fn poll_problems(
     client: &AgentClient,
+    query: &WatchQuery,
     request: &ApiRequest<'_>,
     is_first: bool,
-) -> Result<(u64, Value), CliError> {
+) -> Result<(u64, String), CliError> {
     if !is_first {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    match tokio::time::timeout(POLL_TIMEOUT, fetch_watched_data(client, request)).await {
+    match tokio::time::timeout(POLL_TIMEOUT, fetch_watched_data(client, query, request)).await {
         Ok(Ok(answer)) => Ok(answer),
         Ok(Err(error @ CliError::Unreachable { .. })) if is_first => Err(error),
-        Ok(Err(error)) => Ok((0, build_failure_overview(&format_error_chain(&error)))),
-        Err(_) => Ok((0, build_failure_overview("the request timed out"))),
+        Ok(Err(error)) => Ok((0, build_failure_overview(&format_error_chain(&error)).to_string())),
+        Err(_) => Ok((0, build_failure_overview("the request timed out").to_string())),
     }
 }
 
-/// Sends one query, and returns the index and the JSON body of the response.
+/// Sends one query, and returns the index and the JSON for the handler.
 async fn fetch_watched_data(
     client: &AgentClient,
+    query: &WatchQuery,
     request: &ApiRequest<'_>,
-) -> Result<(u64, Value), CliError> {
+) -> Result<(u64, String), CliError> {
     let answer = client.send(request).await?;
     let index = answer.index;
     if answer.is_whole_prefix_denied {
         return Err(CliError::message(LIST_DENIED_MESSAGE));
     }
-    let value = match answer.into_optional_body(ERROR_CONTEXT)? {
-        Some(body) => decode_json(ERROR_CONTEXT, &body)?,
-        None => Value::Null,
-    };
-    Ok((index.max(1), value))
+    let json = query.convert_response(answer.into_optional_body(ERROR_CONTEXT)?.as_deref());
+    Ok((index.max(1), json.map_err(|error| invalid_json_error(ERROR_CONTEXT, &error))?))
 }
 
 /// Runs the handler program with the data on its stdin. Returns `None` if SIGINT or SIGTERM
 /// terminated it.
 async fn run_handler(
-    value: &Value,
+    json: &str,
     index: u64,
     handler: &Program,
     signals: &mut SignalListener,
@@ -192,7 +196,7 @@ async fn run_handler(
     let mut feed = pin!(async {
         if let Some(mut stdin) = stdin {
             // Ignore write errors: the handler does not have to read its input.
-            let _ = stdin.write_all(format!("{value}\n").as_bytes()).await;
+            let _ = stdin.write_all(format!("{json}\n").as_bytes()).await;
         }
         std::future::pending::<()>().await;
     });

@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use serde_transcode::Transcoder;
 
 use crate::model::report::problem_watch::ProblemTracker;
 
@@ -139,21 +141,61 @@ impl WatchQuery {
 pub struct WatchProgress {
     /// The index for the next blocking query; 0 makes it return immediately.
     pub index: u64,
-    pub previous: Option<Value>,
+    /// The JSON of the last response.
+    pub previous: Option<String>,
     problems: ProblemTracker,
 }
 
+/// A KV entry as Consul passes it to watch handlers.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct KvPairJson {
+    key: String,
+    create_index: u64,
+    modify_index: u64,
+    lock_index: u64,
+    flags: u64,
+    value: Option<String>,
+    #[serde(default)]
+    session: String,
+}
+
+impl WatchQuery {
+    /// Converts the body of a response, or `None` for a 404, to one line of JSON for the handler.
+    /// It builds no [`Value`], which would cost several times as much as the request.
+    ///
+    /// # Errors
+    /// Returns an error if the body is not the JSON that this kind of watch expects.
+    pub fn convert_response(&self, body: Option<&[u8]>) -> serde_json::Result<String> {
+        let Some(body) = body else { return Ok(Value::Null.to_string()) };
+        let parse_entries = || serde_json::from_slice::<Option<Vec<KvPairJson>>>(body);
+        match self.shape {
+            WatchResponseShape::Entries => serde_json::to_string(&parse_entries()?),
+            WatchResponseShape::Entry => {
+                serde_json::to_string(&parse_entries()?.iter().flatten().next())
+            }
+            WatchResponseShape::Plain
+            | WatchResponseShape::Events
+            | WatchResponseShape::Problems => {
+                let mut parser = serde_json::Deserializer::from_slice(body);
+                serde_json::to_string(&Transcoder::new(&mut parser))
+            }
+        }
+    }
+}
+
 impl WatchProgress {
-    /// Processes the response to a watch's blocking query; `response` is `null` for a 404. Returns
-    /// the data to pass to the watch handler, or `None` if nothing changed.
+    /// Processes a result of [`WatchQuery::convert_response`]. Returns the JSON to pass to the watch
+    /// handler, or `None` if nothing changed.
     pub fn advance_and_extract_changes(
         &mut self,
         query: &WatchQuery,
         index: u64,
-        response: Value,
-    ) -> Option<Value> {
+        json: String,
+    ) -> Option<String> {
+        let previous = self.previous.replace(json.clone());
         if query.is_for_problems() {
-            return self.problems.advance(self.previous.insert(response));
+            return Some(self.problems.advance(&serde_json::from_str(&json).ok()?)?.to_string());
         }
         // If the index decreases, as after a snapshot restore, restart the blocking query from
         // index 0. This does not apply to event watches, whose index is derived from a random event
@@ -161,53 +203,23 @@ impl WatchProgress {
         let has_index_reset =
             index.max(1) < self.index && query.shape != WatchResponseShape::Events;
         self.index = if has_index_reset { 0 } else { index.max(1) };
-        let value = match (query.shape, response) {
-            (WatchResponseShape::Entries, Value::Array(entries)) => {
-                entries.iter().map(to_kv_pair_json).collect()
+        match previous {
+            Some(previous) if previous == json => None,
+            Some(previous) if query.shape == WatchResponseShape::Events => {
+                extract_new_events(&previous, &json)
             }
-            (WatchResponseShape::Entry, Value::Array(entries)) => {
-                entries.first().map_or(Value::Null, to_kv_pair_json)
-            }
-            (_, value) => value,
-        };
-        let new = extract_new_data(query.shape, self.previous.as_ref(), &value)?;
-        self.previous = Some(value);
-        Some(new)
+            Some(_) | None => Some(json),
+        }
     }
 }
 
-/// Returns the data to pass to the handler, or `None` if `value` contains nothing new.
-fn extract_new_data(
-    shape: WatchResponseShape,
-    previous: Option<&Value>,
-    value: &Value,
-) -> Option<Value> {
-    let Some(previous) = previous else { return Some(value.clone()) };
-    if previous == value {
-        return None;
-    }
-    if let (WatchResponseShape::Events, Some(seen), Some(events)) =
-        (shape, previous.as_array(), value.as_array())
-    {
-        let is_last = |event: &Value| seen.last().is_some_and(|last| last["ID"] == event["ID"]);
-        let start = events.iter().position(is_last).map_or(0, |position| position + 1);
-        let new: Vec<Value> = events.iter().skip(start).cloned().collect();
-        return (!new.is_empty()).then_some(Value::Array(new));
-    }
-    Some(value.clone())
-}
-
-/// Converts a KV entry to the JSON that Consul passes to watch handlers.
-fn to_kv_pair_json(entry: &Value) -> Value {
-    json!({
-        "Key": entry["Key"],
-        "CreateIndex": entry["CreateIndex"],
-        "ModifyIndex": entry["ModifyIndex"],
-        "LockIndex": entry["LockIndex"],
-        "Flags": entry["Flags"],
-        "Value": entry["Value"],
-        "Session": entry["Session"].as_str().unwrap_or_default(),
-    })
+/// Returns the events after the last one in `previous`, or `None` if there are none.
+fn extract_new_events(previous: &str, current: &str) -> Option<String> {
+    let [seen, mut events]: [Vec<Value>; 2] =
+        [previous, current].map(|json| serde_json::from_str(json).unwrap_or_default());
+    let is_last = |event: &Value| seen.last().is_some_and(|last| last["ID"] == event["ID"]);
+    let new = events.split_off(events.iter().position(is_last).map_or(0, |position| position + 1));
+    (!new.is_empty()).then(|| Value::Array(new).to_string())
 }
 
 /// The API route for `key` and `keyprefix` watches.
