@@ -8,6 +8,7 @@
 mod index;
 pub(crate) mod recoveries;
 mod repeats;
+mod search;
 mod segments;
 mod store;
 

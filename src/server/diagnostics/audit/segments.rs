@@ -12,7 +12,8 @@ use fs_err::os::unix::fs::OpenOptionsExt as _;
 use lictor_base::model::report::audit::AuditRecord;
 use lictor_base::model::time::Now;
 use lictor_state::audit::{AuditCategory, RecordSummary};
-use regex::bytes::Regex;
+
+use crate::diagnostics::audit::search::{LineSearch, Targets};
 
 pub(super) struct SegmentedLog {
     pub(super) category: AuditCategory,
@@ -31,6 +32,7 @@ pub(super) struct SegmentedLog {
 pub(super) struct Segment {
     path: Option<PathBuf>,
     pub(super) summary: RecordSummary,
+    pub(super) targets: Targets,
     saved_bytes: u64,
     unsaved: Vec<u8>,
     /// Covers the saved and the unsaved bytes.
@@ -59,7 +61,11 @@ impl SegmentedLog {
         for (_, path) in &files {
             let lines = fs_err::read(path)?;
             let mut summary = RecordSummary::default();
-            parse_lines(&lines).for_each(|(record, _)| summary.add(&record));
+            let mut targets = Targets::default();
+            for (record, _) in parse_lines(&lines) {
+                summary.add(&record);
+                targets.add(&record);
+            }
             // A crash may have torn the last line, which must not damage the next.
             let unsaved = Vec::from_iter(lines.last().filter(|it| **it != b'\n').map(|_| b'\n'));
             let path = Some((*path).clone());
@@ -67,7 +73,7 @@ impl SegmentedLog {
             let mut checksum = crc32fast::Hasher::new();
             checksum.update(&lines);
             checksum.update(&unsaved);
-            loaded.push_back(Segment { path, summary, saved_bytes, unsaved, checksum });
+            loaded.push_back(Segment { path, summary, targets, saved_bytes, unsaved, checksum });
         }
         self.next_number = files.last().map_or(1, |(number, _)| number.saturating_add(1));
         self.is_loaded = true;
@@ -92,6 +98,7 @@ impl SegmentedLog {
         segment.checksum.update(&line);
         segment.unsaved.extend(&line);
         segment.summary.add(record);
+        segment.targets.add(record);
         self.bytes += line.len() as u64;
     }
 
@@ -131,10 +138,10 @@ impl SegmentedLog {
 
 impl Segment {
     /// Passes each record to `visit` with the length of its line. Returns the number of changes that
-    /// could not be read. It may skip the lines that do not match `hint`.
+    /// could not be read. It may skip the lines that `search` does not find.
     pub(super) fn read(
         &self,
-        hint: Option<&Regex>,
+        search: Option<&LineSearch>,
         mut visit: impl FnMut(AuditRecord, usize),
     ) -> u64 {
         let mut lines = Vec::with_capacity(usize::try_from(self.bytes() + 1).unwrap_or(0));
@@ -148,18 +155,12 @@ impl Segment {
         lines.push(b'\n');
         lines.extend(&self.unsaved);
         // Only a damaged segment needs a count of all its records.
-        if let Some(hint) = hint.filter(|_| checksum.finalize() == self.checksum.clone().finalize())
-        {
-            let mut rest = lines.as_slice();
-            while let Some(found) = hint.find(rest) {
-                let (before, after) = rest.split_at(found.start());
-                let start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
-                let length = after.iter().position(|byte| *byte == b'\n').unwrap_or(after.len());
-                let (through_line, later) = rest.split_at(before.len() + length);
-                parse_lines(through_line.split_at(start).1)
-                    .for_each(|(it, bytes)| visit(it, bytes));
-                rest = later;
-            }
+        let is_intact = checksum.finalize() == self.checksum.clone().finalize();
+        if let Some(search) = search.filter(|_| is_intact) {
+            search
+                .find_lines(&lines)
+                .flat_map(parse_lines)
+                .for_each(|(it, bytes)| visit(it, bytes));
             return 0;
         }
         let mut missing = self.summary.count;

@@ -11,15 +11,13 @@ use std::time::Duration;
 
 use lictor_base::model::limits::AUDIT_PAGE_BYTES_MAX;
 use lictor_base::model::name::NodeName;
-use lictor_base::model::report::audit::{
-    AuditGap, AuditKind, AuditQuery, AuditRecord, AuditReport, AuditedChange, GapCause,
-};
+use lictor_base::model::report::audit::{AuditGap, AuditQuery, AuditRecord, AuditReport, GapCause};
 use lictor_base::model::time::{Now, Rfc3339Time};
 use lictor_state::audit::{AuditCategory, QueuedRecords, RecordSummary};
-use regex::bytes::Regex;
 
 use crate::diagnostics::audit::index::AuditIndex;
 use crate::diagnostics::audit::repeats::RepeatCounter;
+use crate::diagnostics::audit::search::LineSearch;
 use crate::diagnostics::audit::segments::SegmentedLog;
 
 pub(super) struct AuditStore {
@@ -157,14 +155,15 @@ impl AuditStore {
         let all = self.logs.iter().flat_map(|(log, _)| log.segments().map(move |it| (log, it)));
         let mut segments: Vec<_> =
             all.filter(|(_, it)| query.overlaps(it.summary.first, it.summary.last)).collect();
+        segments.retain(|(_, it)| it.targets.may_match(&query, sees_all));
         segments.sort_by_key(|(_, it)| Reverse(it.summary.last));
-        let hint = build_line_hint(&query, sees_all);
+        let search = LineSearch::new(&query, sees_all);
         let mut page = Page::default();
         for (log, segment) in segments {
             if Some(Rfc3339Time(segment.summary.last)) <= page.next_until {
                 break;
             }
-            let count = segment.read(hint.as_ref(), |record, bytes| {
+            let count = segment.read(search.as_ref(), |record, bytes| {
                 // The caller learns whether a record was hidden. That must not depend on the names
                 // in the query, or it could guess a hidden one letter by letter.
                 if query.matches_any_target(&record)
@@ -253,27 +252,6 @@ impl AuditStore {
     fn segment_span_max(&self) -> Duration {
         (self.settings.retention / 16).max(Duration::from_secs(1))
     }
-}
-
-/// Returns a pattern that the line of each relevant record matches, so that the others need no
-/// parsing. It contains the names in `query` only for a caller from whom no record is hidden.
-fn build_line_hint(query: &AuditQuery, sees_all: bool) -> Option<Regex> {
-    let begin_string = |text: &str| {
-        let json = serde_json::to_string(text).ok()?;
-        Some(regex::escape(json.strip_suffix('"')?))
-    };
-    let pattern = match (&query.key_prefix, &query.service) {
-        (Some(prefix), _) if sees_all => {
-            format!("{}|{}", begin_string(prefix)?, begin_string(AuditedChange::DELETE_TREE)?)
-        }
-        (Some(_), _) => serde_json::to_string(&AuditKind::Key).ok()?,
-        (None, Some(service)) if sees_all && service.as_str().is_ascii() => {
-            format!("(?i){}", begin_string(service.as_str())?)
-        }
-        (None, Some(_)) => r#""Service":"#.to_owned(),
-        (None, None) => return None,
-    };
-    Regex::new(&pattern).ok()
 }
 
 impl StoreSettings {
