@@ -17,8 +17,8 @@ use lictor_base::model::time::parse_duration;
 use lictor_base::util::list::abbreviate_list;
 use serde_json::Value;
 
-use crate::api::catalog::HealthCheck;
-use crate::client::{AgentClient, ApiRequest, ClientFlags, endpoint};
+use crate::api::catalog::{HealthCheck, LocalInstance};
+use crate::client::{AgentClient, ApiRequest, ClientFlags, decode_json, endpoint};
 use crate::error::CliError;
 use crate::output::Output;
 
@@ -203,18 +203,22 @@ fn set_agent_maintenance(
 /// Returns the maintenance reason of the service, or of the node if `service` is empty. Returns
 /// `None` if it is not in maintenance.
 fn fetch_reason(client: &AgentClient, service: &str) -> Result<Option<String>, CliError> {
-    let id = if service.is_empty() {
-        NODE_MAINTENANCE.to_owned()
-    } else {
-        format!("{SERVICE_MAINTENANCE_PREFIX}{service}")
-    };
-    let mut request = ApiRequest::get("Error querying Consul agent", "/v1/agent/checks");
-    // The filter only shortens the response, so omit it for an ID that would need escaping.
-    if !id.contains(|c: char| c.is_control() || c == '"' || c == '\\') {
-        request = request.with_param("filter", Some(format!("CheckID == \"{id}\"")));
+    const CONTEXT: &str = "Error querying Consul agent";
+    if service.is_empty() {
+        let filter = format!("CheckID == \"{NODE_MAINTENANCE}\"");
+        let request =
+            ApiRequest::get(CONTEXT, "/v1/agent/checks").with_param("filter", Some(filter));
+        let mut checks: BTreeMap<String, HealthCheck<Option<String>>> =
+            client.fetch_json(&request)?;
+        return Ok(checks.remove(NODE_MAINTENANCE).map(|check| check.notes));
     }
-    let mut checks: BTreeMap<String, HealthCheck<Option<String>>> = client.fetch_json(&request)?;
-    Ok(checks.remove(&id).map(|check| check.notes))
+    // The status of this response is the health of the instance.
+    let path = format!("/v1/agent/health/service/id/{}", endpoint::percent_encode(service));
+    let response = client.block_on(client.send(&ApiRequest::get(CONTEXT, path)))?;
+    let instance: LocalInstance = decode_json(CONTEXT, &response.body)?;
+    let id = format!("{SERVICE_MAINTENANCE_PREFIX}{service}");
+    let mut checks = instance.checks.into_iter().flatten();
+    Ok(checks.find(|check| check.id.eq_ignore_ascii_case(&id)).map(|check| check.notes))
 }
 
 /// Adds a hint to a 404 error if `name` is the name of services on this agent instead of an ID.
