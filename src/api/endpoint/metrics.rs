@@ -180,35 +180,29 @@ fn labels_to_map(labels: &[(String, String)]) -> BTreeMap<&str, &str> {
 /// Renders a snapshot in the Prometheus text format. Each metric family appears once, ordered by
 /// name.
 pub(crate) fn to_prometheus(snapshot: &MetricsSnapshot) -> String {
-    let mut families: BTreeMap<String, (&'static str, String)> = BTreeMap::new();
-    let simple = [("counter", &snapshot.counters), ("gauge", &snapshot.gauges)];
-    for (kind, metrics) in simple {
-        for metric in metrics {
-            let name = sanitize_metric_name(&metric.name);
-            let line = format_prometheus_line(&name, "", &metric.labels, None, metric.value);
-            families.entry(name).or_insert((kind, String::new())).1.push_str(&line);
+    let mut families = BTreeMap::<String, (&str, String)>::new();
+    for (kind, metrics) in [("counter", &snapshot.counters), ("gauge", &snapshot.gauges)] {
+        for family in metrics.chunk_by(|left, right| left.name == right.name) {
+            let name = family.first().map_or_default(|it| sanitize_metric_name(&it.name));
+            let lines = &mut families.entry(name.clone()).or_insert((kind, String::new())).1;
+            for metric in family {
+                push_prometheus_line(lines, &name, &metric.labels, None, metric.value);
+            }
         }
     }
     for sample in &snapshot.samples {
         let name = sanitize_metric_name(&sample.name);
-        let mut lines = String::new();
+        let lines = &mut families.entry(name.clone()).or_insert(("summary", String::new())).1;
         for (quantile, value) in &sample.quantiles {
-            lines.push_str(&format_prometheus_line(
-                &name,
-                "",
-                &sample.labels,
-                Some(*quantile),
-                *value,
-            ));
+            push_prometheus_line(lines, &name, &sample.labels, Some(*quantile), *value);
         }
         #[expect(
             clippy::cast_precision_loss,
             reason = "the count for one interval is far below 2^53"
         )]
         let count = sample.count as f64;
-        lines.push_str(&format_prometheus_line(&name, "_sum", &sample.labels, None, sample.sum));
-        lines.push_str(&format_prometheus_line(&name, "_count", &sample.labels, None, count));
-        families.entry(name).or_insert(("summary", String::new())).1.push_str(&lines);
+        push_prometheus_line(lines, &format!("{name}_sum"), &sample.labels, None, sample.sum);
+        push_prometheus_line(lines, &format!("{name}_count"), &sample.labels, None, count);
     }
     let mut text = String::new();
     for (name, (kind, lines)) in families {
@@ -218,22 +212,23 @@ pub(crate) fn to_prometheus(snapshot: &MetricsSnapshot) -> String {
     text
 }
 
-fn format_prometheus_line(
+fn push_prometheus_line(
+    lines: &mut String,
     name: &str,
-    suffix: &str,
     labels: &[(String, String)],
     quantile: Option<f64>,
     value: f64,
-) -> String {
-    let mut pairs: Vec<String> = labels
-        .iter()
-        .map(|(name, value)| {
-            format!("{}=\"{}\"", sanitize_metric_name(name), escape_label_value(value))
-        })
-        .collect();
-    pairs.extend(quantile.map(|quantile| format!("quantile=\"{quantile}\"")));
-    let braces = if pairs.is_empty() { String::new() } else { format!("{{{}}}", pairs.join(",")) };
-    format!("{name}{suffix}{braces} {value}\n")
+) {
+    lines.push_str(name);
+    let labels =
+        labels.iter().map(|(name, it)| (sanitize_metric_name(name), escape_label_value(it)));
+    let mut separator = "{";
+    for (name, value) in labels.chain(quantile.map(|it| ("quantile".to_owned(), it.to_string()))) {
+        lines.extend([std::mem::replace(&mut separator, ","), &name, "=\"", &value, "\""]);
+    }
+    lines.push_str(if separator == "," { "} " } else { " " });
+    // Writing to a String cannot fail.
+    let _ = writeln!(lines, "{value}");
 }
 
 /// Replaces characters that are illegal in a Prometheus name with `_`, and prepends `_` to a

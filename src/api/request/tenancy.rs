@@ -3,8 +3,8 @@
 //! lictor has only the default ones. If it ignored the name, a request for `staging` would read or
 //! delete the data that all other clients use.
 
-use axum::http::Method;
 use axum::http::request::Parts;
+use axum::http::{HeaderName, Method};
 use lictor_base::model::http::is_default_tenant;
 
 use crate::error::ApiError;
@@ -17,12 +17,12 @@ pub(crate) fn require_default_tenant(head: &Parts) -> Result<(), ApiError> {
     // A read of all namespaces returns the default one.
     let is_valid =
         |name: &str| is_default_tenant(name) || (name == "*" && head.method == Method::GET);
-    for (param, header, feature) in TENANT_SELECTORS {
+    for (param, header, feature) in &TENANT_SELECTORS {
         if !params.all_values(param).all(is_valid) {
             return Err(enterprise_error("query parameter", param, feature));
         }
         if head.headers.get(header).is_some_and(|it| !it.to_str().is_ok_and(is_valid)) {
-            return Err(enterprise_error("header", header, feature));
+            return Err(enterprise_error("header", header.as_str(), feature));
         }
     }
     Ok(())
@@ -36,5 +36,7 @@ pub(crate) fn enterprise_error(place: &str, name: &str, feature: &str) -> ApiErr
 }
 
 /// The query parameter, the header and the name of each kind of tenant.
-const TENANT_SELECTORS: [(&str, &str, &str); 2] =
-    [("ns", "x-consul-namespace", "Namespaces"), ("partition", "x-consul-partition", "Partitions")];
+static TENANT_SELECTORS: [(&str, HeaderName, &str); 2] = [
+    ("ns", HeaderName::from_static("x-consul-namespace"), "Namespaces"),
+    ("partition", HeaderName::from_static("x-consul-partition"), "Partitions"),
+];
