@@ -28,7 +28,8 @@ pub struct LoadedZones {
     pub warnings: Vec<ConfigError>,
     /// The input for the next [`reload_zones`].
     pub cache: ZoneCache,
-    pub(crate) is_unlisted: bool,
+    /// The position in `rejected` of the directory itself, if it could not be listed.
+    pub(crate) unlisted_directory: Option<usize>,
 }
 
 /// A zone file that failed to load.
@@ -59,13 +60,13 @@ impl LoadedZones {
 
     fn reject_directory(&mut self, dir: &Path, error: ConfigError) {
         let errors = vec![error];
+        self.unlisted_directory = Some(self.rejected.len());
         self.rejected.push(RejectedZone { path: dir.to_owned(), apexes: Vec::new(), errors });
-        self.is_unlisted = true;
     }
 
     /// Returns the rejection of the directory itself, if it could not be listed.
     pub fn unlisted_directory_mut(&mut self) -> Option<&mut RejectedZone> {
-        self.rejected.first_mut().filter(|_| self.is_unlisted)
+        self.rejected.get_mut(self.unlisted_directory?)
     }
 
     /// Adds a warning for each zone that is also forwarded, because its file takes precedence.
@@ -90,7 +91,8 @@ impl LoadedZones {
         self,
         previous: &[(PathBuf, Arc<StaticZone>)],
     ) -> Vec<(PathBuf, Arc<StaticZone>)> {
-        let Self { zones: mut all, rejected, is_unlisted, .. } = self;
+        let Self { zones: mut all, rejected, unlisted_directory, .. } = self;
+        let is_unlisted = unlisted_directory.is_some();
         let rejected: HashSet<_> = rejected.iter().map(|it| &it.path).collect();
         let mut apexes: HashSet<_> = all.iter().map(|(_, zone)| zone.apex().clone()).collect();
         for (path, zone) in previous {
