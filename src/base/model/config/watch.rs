@@ -141,7 +141,7 @@ impl WatchQuery {
 pub struct WatchProgress {
     /// The index for the next blocking query; 0 makes it return immediately.
     pub index: u64,
-    /// The JSON of the last response.
+    /// The JSON of the last response that had something new.
     pub previous: Option<String>,
     problems: ProblemTracker,
 }
@@ -206,7 +206,13 @@ impl WatchProgress {
         match previous {
             Some(previous) if previous == json => None,
             Some(previous) if query.shape == WatchResponseShape::Events => {
-                extract_new_events(&previous, &json)
+                let new = extract_new_events(&previous, &json);
+                // A list without the delivered events, as while the token may read none, must not
+                // make them new again.
+                if new.is_none() {
+                    self.previous = Some(previous);
+                }
+                new
             }
             Some(_) | None => Some(json),
         }
@@ -224,3 +230,19 @@ fn extract_new_events(previous: &str, current: &str) -> Option<String> {
 
 /// The API route for `key` and `keyprefix` watches.
 pub const KV_ROUTE: &str = "/v1/kv/";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_that_were_hidden_for_a_while_are_not_delivered_again() {
+        let query = WatchQuery::new("event", &[]).unwrap();
+        let mut progress = WatchProgress::default();
+        let mut advance =
+            |json: &str| progress.advance_and_extract_changes(&query, 1, json.to_owned());
+        assert!(advance(r#"[{"ID":"a"}]"#).is_some());
+        assert_eq!(advance("[]"), None);
+        assert_eq!(advance(r#"[{"ID":"a"},{"ID":"b"}]"#).unwrap(), r#"[{"ID":"b"}]"#);
+    }
+}
