@@ -9,8 +9,8 @@
 
 use std::cell::Cell;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
@@ -38,14 +38,14 @@ use crate::responder::target::{MatchedZone, NameKind};
 use crate::responder::upstream::{UpstreamAnswer, UpstreamResult};
 use crate::responder::wire::encoded_answer::EncodedAnswer;
 use crate::responder::wire::question::{Question, QuestionSection};
-use crate::zone::ZoneSet;
+use crate::zone::ApexIndex;
 
 /// A cache of encoded answers. Each thread has its own, so it needs no lock.
 pub(super) struct AnswerCache {
     answers: QuickCache<CacheKey, AnswerCacheEntry, EntryWeighter, FixedState>,
-    /// The configuration, zones and ACL that the entries were built with; a change clears the
-    /// cache. The zones are held weakly, so that an idle thread does not keep old ones alive.
-    inputs: Option<(Arc<ResponderConfig>, Weak<ZoneSet>, Authorizer)>,
+    /// The configuration, the apexes of the zones, and the ACL that the entries were built with. A
+    /// change clears the cache. No entry contains a record of a zone, so a dynamic update does not.
+    inputs: Option<(Arc<ResponderConfig>, Arc<ApexIndex>, Authorizer)>,
     /// A change of the view's overlay also clears the cache, because it advances no revision.
     overlay_id: u64,
     denials: SharedDenials,
@@ -106,6 +106,8 @@ pub(super) enum CacheDependency {
     /// on the name and revision of the service that the query selects.
     Prepared(Revision, ServiceName, Revision),
     Node(NodeName, Revision),
+    /// All nodes, services and checks.
+    Discovery(Revision),
     /// The whole catalog, for example because the answer contains the SOA serial.
     View(Revision),
     /// A recursor's answer for clients with these flags. It is reused only for `REUSE_TIME`.
@@ -195,9 +197,9 @@ impl AnswerCache {
     ) -> Option<(&EncodedAnswer, Option<&LookupName>)> {
         let question = &query.section;
         let view = context.view;
-        let is_current = self.inputs.as_ref().is_some_and(|(config, zones, acl)| {
+        let is_current = self.inputs.as_ref().is_some_and(|(config, apexes, acl)| {
             Arc::ptr_eq(config, context.config)
-                && zones.as_ptr() == Arc::as_ptr(context.zones)
+                && Arc::ptr_eq(apexes, context.zones.apexes())
                 && acl.is_clone_of(context.acl)
         });
         if !is_current || self.overlay_id != view.overlay_id() {
@@ -206,8 +208,8 @@ impl AnswerCache {
             self.share.update(0);
             self.denials = SharedDenials::default();
             let config = Arc::clone(context.config);
-            let zones = Arc::downgrade(context.zones);
-            self.inputs = Some((config, zones, context.acl.clone()));
+            let apexes = Arc::clone(context.zones.apexes());
+            self.inputs = Some((config, apexes, context.acl.clone()));
         }
         if context.catalog_error().is_some() {
             return None;
@@ -386,7 +388,14 @@ impl CacheDependency {
             }
             LookupOutcome::NodeAt(_)
             | LookupOutcome::ServiceAt(_)
-            | LookupOutcome::DnsSdNames(_) => Some(full_view),
+            | LookupOutcome::DnsSdNames(_) => {
+                // A client agent's cache can gain or lose rows without a change of those tables.
+                Some(if view.has_entire_catalog() {
+                    Self::Discovery(view.discovery_revision())
+                } else {
+                    full_view
+                })
+            }
             LookupOutcome::NotReady(_)
             | LookupOutcome::Refused(_)
             | LookupOutcome::NxDomain(_)
@@ -426,6 +435,7 @@ impl CacheDependency {
         let is_complete = match self {
             Self::Service(name, _) => view.can_answer_for_service(name.folded()),
             Self::Node(name, _) => view.can_answer_for_node(name.folded()),
+            Self::Discovery(_) => view.has_entire_catalog(),
             Self::Prepared(..) | Self::View(_) | Self::Recursor(_) => true,
         };
         is_complete && self.has_same_revision(view)
@@ -440,6 +450,7 @@ impl CacheDependency {
                     && view.service_revision(name.folded()) == *revision
             }
             Self::Node(name, revision) => view.node_revision(name.folded()) == *revision,
+            Self::Discovery(revision) => view.discovery_revision() == *revision,
             Self::View(revision) => view.revision() == *revision,
             Self::Recursor(_) => true,
         }

@@ -276,6 +276,26 @@ fn udp_query_from_port_zero_is_ignored() {
 }
 
 #[test]
+fn only_a_new_set_of_zones_clears_the_cache() {
+    let config = Arc::new(ResponderConfig::new(test_config()));
+    let view = view_with_instances(3);
+    let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
+    let mut count_entries_after = |qtype, zones: ZoneSet| {
+        let bytes = build_query("web.service.consul", qtype, &QueryOptions::default(), 7).unwrap();
+        let transport = DnsTransport::Udp;
+        let incoming = IncomingQuery { bytes: &bytes, transport, source: client_address(53) };
+        let context = QueryContext { zones: &Arc::new(zones), ..query_context(&view, &config) };
+        let _ = respond(&context, &incoming, &mut worker, &mut Vec::new());
+        worker.cache.as_ref().unwrap().entry_count()
+    };
+    let zones = ZoneSet::default();
+    assert_eq!(count_entries_after("A", zones.clone()), 1);
+    // A dynamic update publishes such a copy, in which it has replaced one zone.
+    assert_eq!(count_entries_after("SRV", zones), 2);
+    assert_eq!(count_entries_after("A", ZoneSet::default()), 1);
+}
+
+#[test]
 fn answer_of_a_deleted_service_leaves_the_cache() {
     let config = Arc::new(ResponderConfig::new(test_config()));
     let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));

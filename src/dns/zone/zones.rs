@@ -47,6 +47,11 @@ impl ZoneSet {
         }
     }
 
+    /// Returns the apexes, which only a new set replaces.
+    pub(crate) fn apexes(&self) -> &Arc<ApexIndex> {
+        &self.index
+    }
+
     /// Iterates over the zones in insertion order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<StaticZone>> {
         self.zones.iter()

@@ -70,8 +70,6 @@ impl ZoneState {
             self.seed_files.store(Arc::new(seed_files));
         }
         let change = served.sync_with_catalog(&self.reader.load(), &config);
-        // If no zone changed, keep the current `Arc`. Storing a new one would make the listeners
-        // clear their answer caches.
         if change == ServedZonesChange::Updated(Vec::new()) {
             return;
         }

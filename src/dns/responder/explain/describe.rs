@@ -202,7 +202,7 @@ pub(super) fn describe_caching(answer: &Answer, dependency: Option<&CacheDepende
         Some(CacheDependency::Node(name, revision)) => {
             format!("cached while node `{}` stays at revision {revision}", name.as_str())
         }
-        Some(CacheDependency::View(revision)) => {
+        Some(CacheDependency::Discovery(revision) | CacheDependency::View(revision)) => {
             format!("cached while the catalog stays at revision {revision}")
         }
         None if is_unknown => {
