@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use lictor_state::catalog::multi_map::MultiMap;
+
 use crate::kubernetes::objects::{EndpointSlice, KubeNode, KubeObject, KubeService, Resource};
 
 /// Services and slices are keyed by `NAME.NAMESPACE`.
@@ -12,11 +14,12 @@ pub(super) struct Inventory {
     slices: BTreeMap<String, EndpointSlice>,
     /// The keys of each Service and of its slices.
     slices_by_service: BTreeSet<(String, String)>,
+    /// The keys of the slices that have an endpoint on each node.
+    slices_by_node: MultiMap<String, String>,
     /// The number of endpoints and external addresses.
     address_count: usize,
     /// The Services that must be compared with the catalog.
     changed: BTreeSet<String>,
-    changed_nodes: BTreeSet<String>,
     /// The highest resource version so far; 0 if the versions are not numbers.
     pub(super) version: u64,
 }
@@ -54,6 +57,9 @@ impl Inventory {
                 self.address_count += slice.endpoints.len();
                 self.changed.insert(owner_of(&slice));
                 self.slices_by_service.insert((owner_of(&slice), key.clone()));
+                for endpoint in &slice.endpoints {
+                    self.slices_by_node.insert(endpoint.node_name.clone(), key.clone());
+                }
                 self.slices.insert(key, slice);
             }
             KubeObject::Node(node) => _ = self.nodes.insert(key, node),
@@ -92,25 +98,21 @@ impl Inventory {
                 let Some(slice) = self.slices.remove(&key) else { return };
                 self.address_count -= slice.endpoints.len();
                 self.changed.insert(owner_of(&slice));
+                for endpoint in &slice.endpoints {
+                    self.slices_by_node.remove(endpoint.node_name.clone(), key.clone());
+                }
                 self.slices_by_service.remove(&(owner_of(&slice), key));
             }
             Resource::Nodes => {
                 self.nodes.remove(&key);
-                self.changed_nodes.insert(key);
+                let slices = self.slices_by_node.get(key).filter_map(|it| self.slices.get(it));
+                self.changed.extend(slices.map(owner_of));
             }
         }
     }
 
     /// Returns the Services that must be compared with the catalog, and forgets them.
     pub(super) fn take_changed(&mut self) -> BTreeSet<String> {
-        let nodes = std::mem::take(&mut self.changed_nodes);
-        if !nodes.is_empty() {
-            let affected = self
-                .slices
-                .values()
-                .filter(|it| it.endpoints.iter().any(|it| nodes.contains(&it.node_name)));
-            self.changed.extend(affected.map(owner_of));
-        }
         std::mem::take(&mut self.changed)
     }
 }

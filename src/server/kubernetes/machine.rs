@@ -10,11 +10,11 @@ use std::time::Duration;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{KUBERNETES_OBJECTS_MAX, PROBLEMS_REPORTED_MAX};
 use lictor_base::model::name::{ServiceId, ServiceName};
-use lictor_base::model::number::Revision;
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::service::Service;
 use lictor_base::model::time::Now;
 use lictor_config::KubernetesConfig;
+use lictor_state::catalog::diff::diff_maps;
 use lictor_state::catalog::state::NodeEntry;
 
 use crate::kubernetes::client::KubeError;
@@ -57,8 +57,8 @@ pub(super) struct SyncMachine<'a> {
     failures: BTreeMap<Activity, Failure>,
     /// The Services that are invalid or empty, by key.
     faulty: BTreeMap<String, FaultyService>,
-    /// The node's revision before its last full comparison. `None` requests another.
-    audited: Option<Revision>,
+    /// The node at the last audit. `None` requests a comparison of all Services.
+    audited: Option<NodeEntry>,
     audit_at: Now,
     restore: RestoreState,
     /// The names of the instances in `RestoreState::Grace`.
@@ -261,15 +261,22 @@ impl<'a> SyncMachine<'a> {
 
     /// An audit looks for the changes that cause no event: a restored snapshot, another writer on
     /// the node, and new permissions of the ACL token.
-    fn take_services_to_compare(&mut self, node: &NodeEntry, now: Now) -> BTreeSet<String> {
+    pub(super) fn take_services_to_compare(
+        &mut self,
+        node: &NodeEntry,
+        now: Now,
+    ) -> BTreeSet<String> {
         let mut keys = self.inventory.take_changed();
         if self.audited.is_none() || self.audit_at <= now {
             self.audit_at = now.after(AUDIT_INTERVAL);
             keys.extend(self.faulty.keys().cloned());
-            if self.audited.replace(node.revision) != Some(node.revision) {
+            let stored = if let Some(before) = self.audited.replace(node.clone()) {
+                find_changed_instances(&before, node)
+            } else {
                 keys.extend(self.inventory.services.keys().cloned());
-                keys.extend(node.services.keys().filter_map(service_key_of).map(str::to_owned));
-            }
+                node.services.keys().cloned().collect()
+            };
+            keys.extend(stored.iter().filter_map(service_key_of).map(str::to_owned));
         }
         if let RestoreState::Grace(retained, _) = &self.restore {
             keys.extend(retained.iter().filter_map(service_key_of).map(str::to_owned));
@@ -352,6 +359,16 @@ impl<'a> SyncMachine<'a> {
             .chain(services.take(PROBLEMS_REPORTED_MAX))
             .collect()
     }
+}
+
+fn find_changed_instances(before: &NodeEntry, after: &NodeEntry) -> Vec<ServiceId> {
+    let checks = diff_maps(&before.checks, &after.checks).flat_map(|(_, old, new)| [old, new]);
+    let checked = checks.flatten().filter_map(|check| Some(&check.service.as_ref()?.id));
+    diff_maps(&before.services, &after.services)
+        .map(|(id, ..)| id)
+        .chain(checked)
+        .cloned()
+        .collect()
 }
 
 impl FaultyService {
