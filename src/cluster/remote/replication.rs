@@ -129,11 +129,22 @@ impl ReplicationRequest {
         let deadline = Instant::now() + self.wait.min(WAIT_MAX);
         let mut waiter = reader.register_waiter(vec![Topic::Acl]);
         loop {
-            let page = self.build_acl_page(&reader.load());
-            if self.known != Some(page.version)
-                || timeout_at(deadline, waiter.changed()).await.is_err()
-            {
+            let (page, tables) = {
+                let view = reader.load();
+                (self.build_acl_page(&view), view.policy_and_role_tables())
+            };
+            // Most changes concern tokens, which are not replicated.
+            let changed = async {
+                while reader.load().policy_and_role_tables() == tables {
+                    waiter.changed().await;
+                }
+            };
+            if self.known != Some(page.version) {
                 return encode_message(&ReplicationEnvelope { replication: page });
+            }
+            if timeout_at(deadline, changed).await.is_err() {
+                let replication = self.build_acl_page(&reader.load());
+                return encode_message(&ReplicationEnvelope { replication });
             }
         }
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use lictor_base::model::number::Revision;
 use lictor_base::model::principal::{Principal, TokenSecret};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::problems::{ProblemList, ProblemSource};
@@ -31,8 +32,9 @@ impl LeaderTask for AclReplicator {
         let mut client = ReplicationClient::new(Arc::clone(&self.transport), self.route.clone());
         let mut wait = Duration::ZERO;
         let mut failures = 0_u32;
+        let mut settled = None;
         loop {
-            match self.replicate_once(term, &mut client, wait).await {
+            match self.replicate_once(term, &mut client, wait, &mut settled).await {
                 Ok(has_changed) => {
                     failures = 0;
                     self.problems.set(ProblemSource::AclReplication, []);
@@ -76,20 +78,27 @@ impl AclReplicator {
     }
 
     /// Fetches the primary's policies and roles and applies the differences. Returns whether there
-    /// were any.
+    /// were any. `settled` has the revisions at which there last were none.
     async fn replicate_once(
         &self,
         term: &LeaderTerm,
         client: &mut ReplicationClient,
         wait: Duration,
+        settled: &mut Option<[Revision; 3]>,
     ) -> Result<bool, String> {
         let primary = client.fetch_acls(wait).await.map_err(|error| error.to_string())?;
         term.raft.read_barrier(ReadConsistency::Lease).await.map_err(|error| error.to_string())?;
         let planned = term.reader.load_full();
+        let tables = planned.table_revisions();
+        let revisions = Some([primary.revision, tables.acl, tables.restored]);
+        if *settled == revisions {
+            return Ok(false);
+        }
         let mut commands = leader::plan_acl_replication(&planned, primary);
         commands
             .extend(leader::plan_global_token_cleanup(&planned, self.initial_management.as_ref()));
         let has_changed = !commands.is_empty();
+        *settled = revisions.filter(|_| !has_changed);
         for command in commands {
             if !term.is_current()
                 || would_undo_newer_change(&command, &planned, &term.reader.load())

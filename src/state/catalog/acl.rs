@@ -139,6 +139,13 @@ impl Catalog {
         !token.is_local && !token.is_anonymous() && token.create_revision < self.tables.restored
     }
 
+    /// Returns a value that differs once a policy or role has changed, or a snapshot was restored.
+    /// Comparing two of them visits only the changes.
+    #[must_use]
+    pub fn policy_and_role_tables(&self) -> impl PartialEq + Send + Sync + use<> {
+        (self.tables.restored, self.acl.policies.clone(), self.acl.roles.clone())
+    }
+
     /// Returns the built-in policy, followed by the stored policies ordered by ID.
     #[must_use]
     pub fn acl_policies(&self) -> Vec<Arc<AclPolicy>> {
