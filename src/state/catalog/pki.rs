@@ -17,6 +17,7 @@ use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::stored::SecretHash;
 use crate::catalog::command::Enrolment;
+use crate::catalog::multi_map::MultiMap;
 use crate::catalog::state::Catalog;
 
 /// The catalog's tables for the cluster CA and enrolment. Empty on client agents.
@@ -30,6 +31,8 @@ pub struct Pki {
     machine_keys: OrdMap<Digest, NodeName>,
     /// Index of machines by the accessor ID of their agent token.
     machine_accessors: OrdMap<UuidText, NodeName>,
+    /// Index of machines by their lowercase node ID.
+    machine_ids: MultiMap<String, NodeName>,
     /// The keys of removed machines, with the time of the removal.
     pub(in crate::catalog) revoked: OrdMap<Digest, Now>,
 }
@@ -97,6 +100,7 @@ impl Pki {
     pub(in crate::catalog) fn put_machine(&mut self, machine: Machine) {
         self.machine_keys.insert(machine.key, machine.node.clone());
         self.machine_accessors.insert(machine.accessor.clone(), machine.node.clone());
+        self.machine_ids.insert(machine.node_id.to_ascii_lowercase(), machine.node.clone());
         self.machines.insert(machine.node.clone(), Arc::new(machine));
     }
 
@@ -104,6 +108,7 @@ impl Pki {
         let machine = self.machines.remove(node)?;
         self.machine_keys.remove(&machine.key);
         self.machine_accessors.remove(&machine.accessor);
+        self.machine_ids.remove(machine.node_id.to_ascii_lowercase(), machine.node.clone());
         Some(machine)
     }
 
@@ -114,14 +119,20 @@ impl Pki {
         for (name, machine) in &self.machines {
             if self.machine_keys.get(&machine.key) != Some(name)
                 || self.machine_accessors.get(&machine.accessor) != Some(name)
+                || !self.machine_ids.contains_key(machine.node_id.to_ascii_lowercase())
             {
-                violations.push(format!("machine {name} is not indexed by its key and token"));
+                violations.push(format!("machine {name} is not indexed by its key, token and ID"));
             }
             if self.is_revoked(&machine.key) {
                 violations.push(format!("machine {name} has a revoked key"));
             }
         }
-        if [self.machine_keys.len(), self.machine_accessors.len()] != [self.machines.len(); 2] {
+        let sizes = [
+            self.machine_keys.len(),
+            self.machine_accessors.len(),
+            self.machine_ids.iter().count(),
+        ];
+        if sizes != [self.machines.len(); 3] {
             violations.push("the machine indexes contain stale entries".to_owned());
         }
     }
@@ -194,7 +205,7 @@ impl Catalog {
             return Err(EnrolmentError::KeyTaken);
         }
         let is_id_taken = self.node_ids.get(node_id).is_some_and(|owner| owner != node)
-            || pki.machines().any(|machine| machine.node_id.eq_ignore_ascii_case(node_id));
+            || pki.machine_ids.contains_key(node_id.to_ascii_lowercase());
         if is_id_taken && !node_id.is_empty() {
             return Err(EnrolmentError::NodeIdTaken);
         }
