@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use lictor_base::model::time::Now;
+use lictor_cluster::gossip::pause_after_pass;
 use lictor_state::catalog::command::{FailoverAction, MaintenanceEnd};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
@@ -25,6 +26,11 @@ impl LeaderTask for Deadlines {
                 term.propose(command).await;
             }
             let has_pending_work = has_pending_work(&term.reader.load());
+            // A pass visits all records, so many changes must share one.
+            let pause = pause_after_pass(count_records(&term.reader.load()));
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
             tokio::select! {
                 biased;
                 () = changed.changed() => {}
@@ -59,6 +65,10 @@ fn has_pending_work(view: &View) -> bool {
     view.needs_failover_migration()
         || view.maintenance_records().any(|it| it.until.is_some())
         || view.failover_records().values().any(|it| it.has_deadline())
+}
+
+fn count_records(view: &View) -> usize {
+    view.maintenance_records().len() + view.failover_records().len()
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -18,7 +18,7 @@ impl Catalog {
         self.maintenance.get(target)
     }
 
-    pub fn maintenance_records(&self) -> impl Iterator<Item = &Arc<Maintenance>> {
+    pub fn maintenance_records(&self) -> impl ExactSizeIterator<Item = &Arc<Maintenance>> {
         self.maintenance.values()
     }
 
