@@ -314,9 +314,7 @@ impl<'a> AliasResolver<'a> {
         let Some(entry) = self.view.node(node.folded()) else {
             return Err(AliasError::Critical(format!("Node {node} could not be found")));
         };
-        let checks = entry.checks.values();
-        let checks =
-            checks.filter(|check| check.service.as_ref().is_none_or(|it| Some(&it.id) == service));
+        let checks = self.view.checks_for_instance(entry, service).into_iter();
         let checks = checks.map(|check| MirroredCheck {
             local: None,
             is_service_check: check.service.is_some(),

@@ -3,6 +3,7 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -216,8 +217,9 @@ impl AgentTask {
     fn load_cluster_maintenance(&self) -> OrdMap<CheckId, Arc<Check>> {
         let view = self.reader.load();
         let Some(entry) = view.node(self.options.node.folded()) else { return OrdMap::new() };
-        // Maintenance checks begin with an underscore, so the scan can end before the letters.
-        let checks = entry.checks.iter().take_while(|(id, _)| id.folded() < "a");
+        // The IDs of maintenance checks begin with an underscore.
+        let checks = entry.checks.range::<_, str>((Bound::Included("_"), Bound::Unbounded));
+        let checks = checks.take_while(|(id, _)| id.folded().starts_with('_'));
         let checks = checks.filter(|(_, it)| it.is_cluster_maintenance() || is_handed_over(it));
         checks.map(|(id, check)| (id.clone(), Arc::clone(check))).collect()
     }

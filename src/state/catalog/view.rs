@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use imbl::{OrdMap, OrdSet};
-use lictor_base::model::name::{NodeName, ServiceName};
+use lictor_base::model::check::Check;
+use lictor_base::model::name::{NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
 
 use crate::acl::stored::SecretHash;
 use crate::catalog::change_stamps::ChangeStamps;
 use crate::catalog::excerpt::ExcerptKey;
-use crate::catalog::state::{Catalog, ServiceIndex};
+use crate::catalog::state::{Catalog, NodeEntry, ServiceIndex};
 
 /// An immutable version of the catalog, which all readers share until the next one replaces it.
 #[derive(Clone, Debug, Default)]
@@ -91,6 +92,27 @@ impl View {
             catalog.services = self.instances_of_nodes.clone();
         }
         catalog
+    }
+
+    /// Returns the checks of a node that apply to one of its instances, or else to all, ordered by ID.
+    #[must_use]
+    pub fn checks_for_instance<'a>(
+        &'a self,
+        entry: &'a NodeEntry,
+        id: Option<&ServiceId>,
+    ) -> Vec<&'a Arc<Check>> {
+        let index = if self.has_entire_catalog() {
+            &self.catalog.services
+        } else {
+            &self.instances_of_nodes
+        };
+        let instance = id.and_then(|id| entry.services.get(id)).and_then(|service| {
+            index.get(&service.name)?.instances.get(&(entry.node.name.clone(), service.id.clone()))
+        });
+        let own = instance.into_iter().flat_map(|it| &it.service_checks);
+        let mut checks: Vec<_> = entry.node_checks.iter().chain(own).collect();
+        checks.sort_by_key(|check| &check.id);
+        checks
     }
 
     fn with_coverage(catalog: Catalog, coverage: ViewCoverage) -> Self {
