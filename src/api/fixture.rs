@@ -192,9 +192,9 @@ impl AgentBackend for StubBackend {
     fn leave_cluster(&self, _: Principal) -> BackendFuture<'_> {
         Box::pin(async { Ok(()) })
     }
-    fn members(&self) -> Vec<Member> {
+    fn members(&self) -> Arc<Vec<Member>> {
         assert!(!self.members.is_empty(), "no members");
-        self.members.clone()
+        Arc::new(self.members.clone())
     }
     fn coordinate(&self) -> Coordinate {
         Coordinate::new(&CoordinateValues { height: 0.25, ..Coordinate::origin().values() })

@@ -154,7 +154,7 @@ pub trait AgentBackend: OutageHistory + Send + Sync + 'static {
     /// Leaves the cluster and shuts down gracefully. Resolves once other members know of the leave.
     fn leave_cluster(&self, caller: Principal) -> BackendFuture<'_>;
     /// Returns the members of the LAN gossip pool, always including this node.
-    fn members(&self) -> Vec<Member>;
+    fn members(&self) -> Arc<Vec<Member>>;
     /// Returns the members of the WAN gossip pool, i.e. the servers of all datacenters, named
     /// `NODE.DATACENTER`.
     fn wan_members(&self) -> Vec<Member>;

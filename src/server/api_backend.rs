@@ -187,8 +187,8 @@ impl AgentBackend for RunningAgentHandle {
         })
     }
 
-    fn members(&self) -> Vec<Member> {
-        self.members.members().to_vec()
+    fn members(&self) -> Arc<Vec<Member>> {
+        self.members.members()
     }
 
     fn coordinate(&self) -> Coordinate {

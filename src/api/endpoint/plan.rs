@@ -67,9 +67,9 @@ fn build_report(
     let report =
         Planner { catalog: view, criteria, domain: &api.options.domain, now }.plan(&nodes)?;
     // After a rollback, the catalog still has the marks that the newer agent has written.
-    let mut members = api.services.backend.members().into_iter();
-    match members.find(|it| nodes.contains_key(&it.name) && !it.tags.has_file_marks()) {
-        Some(member) => Err(PlanError::TooOld(member.name).into()),
+    let members = api.services.backend.members();
+    match members.iter().find(|it| nodes.contains_key(&it.name) && !it.tags.has_file_marks()) {
+        Some(member) => Err(PlanError::TooOld(member.name.clone()).into()),
         None => Ok(report),
     }
 }

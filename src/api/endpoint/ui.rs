@@ -125,9 +125,11 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
         let settings = api.services.backend.dns_settings();
         let evaluator = build_evaluator(&api, &call, &settings);
         let has_dns = call.params.has("dns");
-        let services =
-            view.services().filter(|it| (has_dns || only.is_some()) && is_selected(&it.name));
-        let services: Vec<_> = services.collect();
+        let services: Vec<_> = match &only {
+            Some(name) => view.service(name.folded()).into_iter().collect(),
+            None if has_dns => view.services().collect(),
+            None => Vec::new(),
+        };
         let mut states = dns_states_by_node(&call, services.iter().copied(), &evaluator);
         let reports = api.services.backend.agent_reports();
         let mut finder = CaveatFinder::new(view, &settings, &reports, &*api.services.backend);
@@ -148,9 +150,14 @@ async fn list_node_details(api: Api, call: SharedCall) -> Result<Response, ApiEr
                 states.entry(node.folded()).or_default().unsynced = true;
             }
         }
-        let dumps = view.nodes().filter_map(|entry| {
+        let nodes: Vec<_> = if only.is_some() {
+            states.keys().filter_map(|name| view.node(name)).collect()
+        } else {
+            view.nodes().collect()
+        };
+        let dumps = nodes.into_iter().filter_map(|entry| {
             let state = states.remove(entry.node.name.folded());
-            if (only.is_some() && state.is_none()) || !call.can_see_node(&entry.node.name) {
+            if !call.can_see_node(&entry.node.name) {
                 return None;
             }
             let mut dump = build_node_dump(&call, entry, is_selected);

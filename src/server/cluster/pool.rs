@@ -1,6 +1,7 @@
 //! Wraps an optional gossip pool for the rest of the agent. If gossip is disabled, this agent is
 //! the only member.
 
+use std::collections::HashSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -132,9 +133,10 @@ impl PoolHandle {
     pub(crate) fn members_including_pruned(&self) -> Arc<Vec<Member>> {
         let mut members = self.members();
         let mut pruned = self.pool.as_ref().map_or_default(GossipPool::pruned_members);
-        // The two lists are published one after the other.
-        pruned.retain(|it| members.iter().all(|member| member.name != it.name));
         if !pruned.is_empty() {
+            // The two lists are published one after the other.
+            let names: HashSet<_> = members.iter().map(|member| &member.name).collect();
+            pruned.retain(|it| !names.contains(&it.name));
             Arc::make_mut(&mut members).extend(pruned);
         }
         members

@@ -16,6 +16,7 @@ use lictor_base::model::external::ProbeNetworks;
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::maintenance::Maintenance;
 use lictor_base::model::name::{CheckId, NodeName, ServiceName};
+use lictor_base::model::number::Revision;
 use lictor_base::model::report::agent_problem::{AgentProblem, AgentReport};
 use lictor_base::model::report::caveat::LostInstance;
 use lictor_base::model::report::condition::Condition;
@@ -313,6 +314,9 @@ fn describe_unsupported_release(member: &Member) -> Option<Problem> {
 }
 
 fn describe_awaited_agents(view: &View, acl: &Authorizer) -> Vec<Problem> {
+    if view.table_revisions().restored == Revision(0) {
+        return Vec::new();
+    }
     let awaited = view.nodes().filter(|entry| {
         entry.node_checks.iter().any(|it| it.is_restored_node_awaiting_agent())
             && acl.can_read_node(&entry.node.name)

@@ -150,7 +150,7 @@ async fn list_members(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     // As in Consul, this endpoint ignores a bare `?wan`. The parameter needs a value, as in
     // `?wan=1`.
     let is_wan = call.params.non_empty_value("wan").is_some();
-    let members = if is_wan { backend.wan_members() } else { backend.members() };
+    let members = if is_wan { backend.wan_members().into() } else { backend.members() };
     let output = members.iter().filter(|member| call.can_see_node(&member.name));
     json_response_without_index(&call, &filter.retain_matching(output.map(MemberJson::new))?)
 }
@@ -238,11 +238,12 @@ async fn force_leave(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     let leaving = if call.params.is_enabled("wan") {
         backend.force_leave_wan(name, should_prune)
     } else {
-        let mut members = backend.members().into_iter().chain(backend.wan_members());
-        let Some(member) = members.find(|member| member.name.as_str() == name) else {
+        let (lan, wan) = (backend.members(), backend.wan_members());
+        let Some(member) = lan.iter().chain(&wan).find(|member| member.name.as_str() == name)
+        else {
             return Err(ApiError::Refused(format!("agent: No node found with name '{name}'")));
         };
-        backend.force_leave(member.name, should_prune)
+        backend.force_leave(member.name.clone(), should_prune)
     };
     leaving.await.map_err(ApiError::Refused)?;
     Ok(empty_ok_response())

@@ -114,11 +114,11 @@ fn evaluate_cluster_health(api: &Api) -> AutopilotHealthJson {
     let context = ServerHealthContext {
         api,
         cluster: api.services.proposer.cluster_status(),
-        members: api.services.backend.members(),
+        members: &api.services.backend.members(),
         now: api.services.backend.now(),
     };
     let settings = view.autopilot_settings();
-    let servers = context.cluster.confirmed_servers(&view, &context.members);
+    let servers = context.cluster.confirmed_servers(&view, context.members);
     let health = context.cluster.compute_server_health(&api.options.node, &servers, &settings);
     let ids =
         raft_servers_to_json(api, &context.cluster, &view).into_iter().map(|server| server.id);
@@ -134,7 +134,7 @@ struct ServerHealthContext<'a> {
     api: &'a Api,
     cluster: ClusterStatus,
     /// Members of the LAN gossip pool.
-    members: Vec<Member>,
+    members: &'a [Member],
     now: Now,
 }
 

@@ -205,7 +205,7 @@ async fn remove_machine_and_member(
     let command = Command::MachineRemove(MachineRemove { node: node.clone() });
     api.propose_unconditional(call, command).await?;
     let backend = &api.services.backend;
-    let member = backend.members().into_iter().find(|member| member.name == *node);
+    let member = backend.members().iter().find(|member| member.name == *node).cloned();
     // The removal is committed, so a gossip failure must not be reported as a failed request.
     if let Some(member) = member
         && let Err(error) = backend.force_leave(member.name, true).await
