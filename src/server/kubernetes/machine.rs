@@ -59,6 +59,9 @@ pub(super) struct SyncMachine<'a> {
     faulty: BTreeMap<String, FaultyService>,
     /// The node at the last audit. `None` requests a comparison of all Services.
     audited: Option<NodeEntry>,
+    /// The Services with writes since then. Another writer may have reverted those, which would leave
+    /// no difference to `audited`.
+    written: BTreeSet<String>,
     audit_at: Now,
     restore: RestoreState,
     /// The names of the instances in `RestoreState::Grace`.
@@ -106,6 +109,7 @@ impl<'a> SyncMachine<'a> {
             failures,
             faulty,
             audited,
+            written: BTreeSet::new(),
             audit_at,
             restore,
             retained_names: BTreeSet::new(),
@@ -240,7 +244,9 @@ impl<'a> SyncMachine<'a> {
                 let names = node.services.get(id).zip(new.as_ref());
                 names.is_none_or(|(old, new)| old.name == new.name || authorize(&old.name).is_ok())
             });
+            let earlier_writes = plan.write_count();
             plan.add_service(node, &key, &mapped, self.inventory.version);
+            self.written.extend((earlier_writes < plan.write_count()).then(|| key.clone()));
             let MappedService { instances, name, error } = mapped;
             let mut healthy =
                 instances.iter().filter(|(_, it)| it.0.to_status() == HealthStatus::Passing);
@@ -270,6 +276,7 @@ impl<'a> SyncMachine<'a> {
         if self.audited.is_none() || self.audit_at <= now {
             self.audit_at = now.after(AUDIT_INTERVAL);
             keys.extend(self.faulty.keys().cloned());
+            keys.append(&mut self.written);
             let stored = if let Some(before) = self.audited.replace(node.clone()) {
                 find_changed_instances(&before, node)
             } else {

@@ -75,6 +75,10 @@ impl SyncPlan {
         }
     }
 
+    pub(super) fn write_count(&self) -> usize {
+        self.definitions.len() + self.recoveries.len() + self.failures.len() + self.obsolete.len()
+    }
+
     /// Returns the definitions, and then the operations that must succeed without the token.
     pub(super) fn into_operations(self, node: &NodeName) -> [Vec<TxnOperation>; 2] {
         let subjects = self.obsolete.into_iter().map(|id| TxnSubject::Service(node.clone(), id));
