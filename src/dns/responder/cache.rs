@@ -44,7 +44,7 @@ use crate::zone::ApexIndex;
 pub(super) struct AnswerCache {
     answers: QuickCache<CacheKey, AnswerCacheEntry, EntryWeighter, FixedState>,
     /// The configuration, the apexes of the zones, and the ACL that the entries were built with. A
-    /// change clears the cache. No entry contains a record of a zone, so a dynamic update does not.
+    /// change clears the cache. No entry is for a name in a dynamic zone, so an update does not.
     inputs: Option<(Arc<ResponderConfig>, Arc<ApexIndex>, Authorizer)>,
     /// A change of the view's overlay also clears the cache, because it advances no revision.
     overlay_id: u64,

@@ -126,9 +126,14 @@ fn resolve_name(
 
 /// Returns whether `answer` is NXDOMAIN or NODATA from the catalog or from a dynamic zone.
 fn is_denial_from_replicated_data(answer: &Answer, answer_context: &AnswerContext<'_>) -> bool {
-    let is_dynamic = matches!(answer_context.target.zone, MatchedZone::Static(zone)
-        if answer_context.config().primary.zones.contains(&zone::folded_name(zone.apex())));
-    answer.is_authoritative && answer.answers.is_empty() && (answer.is_from_catalog || is_dynamic)
+    answer.is_authoritative
+        && answer.answers.is_empty()
+        && (answer.is_from_catalog || is_in_dynamic_zone(answer_context))
+}
+
+fn is_in_dynamic_zone(answer_context: &AnswerContext<'_>) -> bool {
+    matches!(answer_context.target.zone, MatchedZone::Static(zone)
+        if answer_context.config().primary.zones.contains(&zone::folded_name(zone.apex())))
 }
 
 /// Builds the answer for one looked-up name, and its cache dependency if it is cacheable.
@@ -158,6 +163,8 @@ fn build_answer_for_name(
         answer_context.question.qtype,
         answer_context.context,
     );
+    // The catalog supplies a PTR record only while the zone has none, which an update can change.
+    let dependency = dependency.filter(|_| !is_in_dynamic_zone(answer_context));
     (answer, dependency)
 }
 

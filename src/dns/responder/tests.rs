@@ -22,6 +22,7 @@ use lictor_state::publish::view_channel;
 
 use super::query::EdnsOptions;
 use super::*;
+use crate::zone::{NoIncludes, parse_zone_file};
 
 pub(super) fn test_config() -> DnsConfig {
     DnsConfig::new(Datacenter::new("dc1").unwrap(), NodeName::new("agent").unwrap())
@@ -293,6 +294,31 @@ fn only_a_new_set_of_zones_clears_the_cache() {
     // A dynamic update publishes such a copy, in which it has replaced one zone.
     assert_eq!(count_entries_after("SRV", zones), 2);
     assert_eq!(count_entries_after("A", ZoneSet::default()), 1);
+}
+
+#[test]
+fn updated_reverse_zone_replaces_the_answer_of_the_catalog() {
+    let mut config = test_config();
+    config.primary.zones.insert("10.in-addr.arpa".to_owned());
+    let config = Arc::new(ResponderConfig::new(config));
+    let view = view_with_instances(1);
+    let parse = |records: &str| {
+        let text =
+            format!("$ORIGIN 10.in-addr.arpa.\n@ 60 SOA ns. a. 1 1 1 1 1\n@ NS ns.\n{records}");
+        Arc::new(parse_zone_file("zone", text.as_bytes(), None, &mut NoIncludes).unwrap().zone)
+    };
+    let bytes = build_query("1.0.0.10.in-addr.arpa", "PTR", &QueryOptions::default(), 7).unwrap();
+    let transport = DnsTransport::Udp;
+    let incoming = IncomingQuery { bytes: &bytes, transport, source: client_address(5353) };
+    let mut worker = DnsWorker::new(fastrand::Rng::with_seed(1));
+    let mut zones = ZoneSet::new([parse("")]);
+    let [from_catalog, from_zone] = ["", "1.0.0 PTR own.test.\n"].map(|records| {
+        zones.replace(parse(records));
+        let context =
+            QueryContext { zones: &Arc::new(zones.clone()), ..query_context(&view, &config) };
+        respond_and_compare(&context, &incoming, &mut worker, 1).unwrap()
+    });
+    assert_ne!(from_catalog, from_zone);
 }
 
 #[test]
