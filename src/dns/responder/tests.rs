@@ -299,7 +299,7 @@ fn only_a_new_set_of_zones_clears_the_cache() {
 #[test]
 fn updated_reverse_zone_replaces_the_answer_of_the_catalog() {
     let mut config = test_config();
-    config.primary.zones.insert("10.in-addr.arpa".to_owned());
+    config.primary.zones.insert("10.in-addr.arpa.".to_owned());
     let config = Arc::new(ResponderConfig::new(config));
     let view = view_with_instances(1);
     let parse = |records: &str| {
