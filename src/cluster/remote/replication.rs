@@ -133,15 +133,15 @@ impl ReplicationRequest {
                 let view = reader.load();
                 (self.build_acl_page(&view), view.policy_and_role_tables())
             };
+            if self.known != Some(page.version) {
+                return encode_message(&ReplicationEnvelope { replication: page });
+            }
             // Most changes concern tokens, which are not replicated.
             let changed = async {
                 while reader.load().policy_and_role_tables() == tables {
                     waiter.changed().await;
                 }
             };
-            if self.known != Some(page.version) {
-                return encode_message(&ReplicationEnvelope { replication: page });
-            }
             if timeout_at(deadline, changed).await.is_err() {
                 let replication = self.build_acl_page(&reader.load());
                 return encode_message(&ReplicationEnvelope { replication });

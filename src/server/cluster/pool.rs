@@ -1,8 +1,7 @@
 //! Wraps an optional gossip pool for the rest of the agent. If gossip is disabled, this agent is
 //! the only member.
 
-use std::collections::HashSet;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
