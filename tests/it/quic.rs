@@ -8,7 +8,7 @@ use std::time::Duration;
 use lictor_base::tls::{TrustRoots, client_config};
 use lictor_dns::responder::{QueryOptions, build_query, text};
 use quinn::crypto::rustls::QuicClientConfig;
-use quinn::{ClientConfig, Connection, ConnectionError, Endpoint};
+use quinn::{ClientConfig, Connection, ConnectionError, Endpoint, ReadError};
 use tokio::net::UdpSocket;
 
 use crate::harness::TestAgent;
@@ -84,9 +84,11 @@ async fn stalled_handshakes_and_reset_streams_do_not_block() {
     }
     let connection = connect(&endpoint, server).await;
     for _ in 0..200 {
-        let (mut sending, _) = connection.open_bi().await.unwrap();
+        let (mut sending, mut receiving) = connection.open_bi().await.unwrap();
         sending.write_all(&[0]).await.unwrap();
         sending.reset(3_u8.into()).unwrap();
+        // The server resets its side too, because a regular end would look like an empty reply.
+        assert_eq!(receiving.read(&mut [0]).await, Err(ReadError::Reset(1_u8.into())));
         assert_answers(&connection).await;
     }
     agent.wait_for_line("the handshake timed out");

@@ -120,14 +120,14 @@ async fn serve_quic_connection(
         Err(reason) => return reason,
     };
     let buffered = &BufferedBytes::new(slot);
-    let exchange = |(sending, receiving)| async move {
+    let exchange = |(mut sending, receiving): (ReplyStream, RecvStream)| async move {
         let share = &mut buffered.track_stream();
         let query = TimeoutKind::PartialMessage
             .with_timeout(DNS_TCP_MESSAGE_TIMEOUT, read_query(receiving, share))
             .await?;
         let replies = service.answer(&query, DnsTransport::Quic, client).await;
         TimeoutKind::Write
-            .with_timeout(TRANSFER_TIMEOUT, write_replies(replies, sending, share))
+            .with_timeout(TRANSFER_TIMEOUT, write_replies(replies, &mut sending, share))
             .await
     };
     let reason = multiplexed::serve(&mut connection, exchange, slot, &service.stop).await;
@@ -145,13 +145,25 @@ async fn serve_quic_connection(
 }
 
 impl MultiplexedConnection for Connection {
-    type Stream = (SendStream, RecvStream);
+    type Stream = (ReplyStream, RecvStream);
 
     async fn accept(&mut self) -> Result<Self::Stream, CloseReason> {
-        self.accept_bi().await.map_err(|error| match error {
-            ConnectionError::ApplicationClosed(_) => CloseReason::Closed,
-            error => CloseReason::from_error(error),
-        })
+        match self.accept_bi().await {
+            Ok((sending, receiving)) => Ok((ReplyStream(sending), receiving)),
+            Err(ConnectionError::ApplicationClosed(_)) => Err(CloseReason::Closed),
+            Err(error) => Err(CloseReason::from_error(error)),
+        }
+    }
+}
+
+/// Resets its stream when an exchange is abandoned (RFC 9250 §4.3). quinn would finish the stream
+/// instead, so a missing reply or half of a zone transfer would look complete.
+pub(super) struct ReplyStream(SendStream);
+
+impl Drop for ReplyStream {
+    fn drop(&mut self) {
+        // This fails only if the stream is already closed, as it is after an acknowledged reply.
+        let _ = self.0.reset(DOQ_INTERNAL_ERROR.into());
     }
 }
 
@@ -180,7 +192,7 @@ async fn read_query(
 
 async fn write_replies(
     replies: DnsReplies,
-    mut stream: SendStream,
+    ReplyStream(stream): &mut ReplyStream,
     buffered: &mut StreamBufferGuard<'_>,
 ) -> Result<(), CloseReason> {
     let mut replies = replies.peekable();
@@ -199,6 +211,8 @@ async fn write_replies(
 }
 
 const DOQ_NO_ERROR: u8 = 0;
+
+const DOQ_INTERNAL_ERROR: u8 = 1;
 
 const DOQ_PROTOCOL_ERROR: u8 = 2;
 
