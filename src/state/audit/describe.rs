@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use lictor_base::model::check::{Check, is_maintenance_id, redacted_first_line};
+use lictor_base::model::check::{Check, is_maintenance_id};
 use lictor_base::model::cluster::enrolment::{JoinToken, Machine};
 use lictor_base::model::definition::Probe;
 use lictor_base::model::maintenance::{MaintenanceKind, MaintenanceTarget};
@@ -122,16 +122,19 @@ pub(super) fn describe_edited_check(
     Some(on_check("update check", &check.id, catalog, node, check.service_id.as_ref()))
 }
 
-/// Returns the name and the accessor ID of a token, without its secret.
+/// Returns the name and the accessor ID of a token, without any secret.
 #[must_use]
-pub fn describe_token(token: &AclToken) -> AuditCaller {
-    let secret = token.secret.as_str();
+pub fn describe_token(catalog: &Catalog, token: &AclToken) -> AuditCaller {
     let name = match if token.name.is_empty() { &token.description } else { &token.name } {
         _ if token.is_anonymous() => "anonymous".to_owned(),
-        name if name.contains(secret) => redacted_first_line(&name.replace(secret, "<hidden>")),
-        name => redacted_first_line(name),
+        name => catalog.redact_token_text(token, name),
     };
-    AuditCaller { name, accessor: Some(token.accessor.clone()).filter(|it| !it.eq_str(secret)) }
+    // The creator of a token may choose its accessor ID.
+    let is_secret = |id: &UuidText| {
+        id.eq_str(token.secret.as_str())
+            || catalog.acl_token_by_secret(SecretHash::from_secret(id.as_str())).is_some()
+    };
+    AuditCaller { name, accessor: Some(token.accessor.clone()).filter(|id| !is_secret(id)) }
 }
 
 impl DescribedChange {
@@ -333,21 +336,16 @@ fn describe_stored_token(catalog: &Catalog, token: &AclToken) -> DescribedChange
         (Some(_), false) => "update token",
         (Some(_), true) => "update management token",
     };
-    let mut described = describe_token_change(action, token, is_management);
-    // The caller may choose the accessor ID of a new token.
-    let is_secret = |id: &mut UuidText| {
-        catalog.acl_token_by_secret(SecretHash::from_secret(id.as_str())).is_some()
-    };
-    described.change.id.take_if(is_secret);
+    let described = describe_token_change(catalog, action, token, is_management);
     DescribedChange { is_id_new: stored.is_none(), ..described }
 }
 
 fn describe_deleted_token(catalog: &Catalog, accessor: &UuidText) -> DescribedChange {
     match catalog.acl_token(accessor) {
         Some(token) if can_write_acl(catalog, &token) => {
-            describe_token_change("delete management token", &token, true)
+            describe_token_change(catalog, "delete management token", &token, true)
         }
-        Some(token) => describe_token_change("delete token", &token, false),
+        Some(token) => describe_token_change(catalog, "delete token", &token, false),
         None => {
             let change = unnamed_change(AuditKind::Acl, "delete a token that does not exist");
             DescribedChange::new(AuditCategory::Tokens, change)
@@ -356,6 +354,7 @@ fn describe_deleted_token(catalog: &Catalog, accessor: &UuidText) -> DescribedCh
 }
 
 fn describe_token_change(
+    catalog: &Catalog,
     action: &'static str,
     token: &AclToken,
     is_management: bool,
@@ -365,7 +364,7 @@ fn describe_token_change(
         (true, Some(_)) => AuditCategory::ShortLivedManagement,
         (true, None) => AuditCategory::Management,
     };
-    let AuditCaller { name, accessor } = describe_token(token);
+    let AuditCaller { name, accessor } = describe_token(catalog, token);
     let change = AuditedChange { id: accessor, ..AuditedChange::new(AuditKind::Acl, action, name) };
     DescribedChange::new(category, change)
 }

@@ -236,8 +236,9 @@ impl Auditor {
                 Principal::Token(_) | Principal::Anonymous | Principal::Dns => "anonymous",
             }));
         };
-        match self.reader.load().acl_token_by_secret(SecretHash::from_secret(secret.as_str())) {
-            Some(token) => Some(describe_token(&token)),
+        let view = self.reader.load();
+        match view.acl_token_by_secret(SecretHash::from_secret(secret.as_str())) {
+            Some(token) => Some(describe_token(&view, &token)),
             // A secondary datacenter knows only the accessor ID of a global token.
             None => self
                 .tokens

@@ -6,7 +6,7 @@
 //!   stored.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use imbl::OrdMap;
 use lictor_base::model::check::redacted_first_line;
@@ -14,6 +14,8 @@ use lictor_base::model::number::Revision;
 use lictor_base::model::report::recent_changes::Attribution;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
+use lictor_base::util::redact::HIDDEN;
+use regex::{Captures, Regex};
 
 use crate::acl::TokenGrants;
 use crate::acl::auth_method::{AuthMethod, BindingRule};
@@ -113,11 +115,23 @@ impl Catalog {
     #[must_use]
     pub fn add_token_description(&self, by: Attribution) -> Attribution {
         let Some(token) = by.accessor.as_ref().and_then(|it| self.acl_token(it)) else { return by };
-        if token.description.is_empty() {
-            return by;
-        }
-        let description = token.description.replace(token.secret.as_str(), "<hidden>");
-        Attribution { description: redacted_first_line(&description), ..by }
+        Attribution { description: self.redact_token_text(&token, &token.description), ..by }
+    }
+
+    /// Returns the first line of the name or description of `token`, without its secret or that of
+    /// any stored token, in whatever case they are written.
+    #[must_use]
+    pub fn redact_token_text(&self, token: &AclToken, text: &str) -> String {
+        let is_stored =
+            |secret: &str| self.acl.secrets.contains_key(&SecretHash::from_secret(secret));
+        let text = UUID.replace_all(text, |found: &Captures<'_>| {
+            let id = &found[0];
+            let is_secret = token.secret.as_str().eq_ignore_ascii_case(id)
+                || [id, &id.to_lowercase(), &id.to_uppercase()].into_iter().any(is_stored);
+            if is_secret { HIDDEN } else { id }.to_owned()
+        });
+        // The secret of a legacy or initial management token need not be a UUID.
+        redacted_first_line(&text.replace(token.secret.as_str(), HIDDEN))
     }
 
     #[must_use]
@@ -406,3 +420,8 @@ const ROW_BYTES: usize = 300;
 
 /// Estimated size of one ACL rule.
 const RULE_BYTES: usize = 40;
+
+static UUID: LazyLock<Regex> = LazyLock::new(|| {
+    #[expect(clippy::expect_used, reason = "the pattern is a constant, and a test compiles it")]
+    Regex::new("[[:xdigit:]]{8}(?:-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}").expect("it is valid")
+});

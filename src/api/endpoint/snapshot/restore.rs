@@ -108,7 +108,11 @@ pub(crate) async fn restore_snapshot(
     }
     let mut lines: Vec<String> =
         provenance.skipped.iter().map(|skipped| format!("Left out: {skipped}\n")).collect();
-    lines.extend(describe_deleted_tokens(&deleted_tokens, revives_tokens));
+    lines.extend(describe_deleted_tokens(
+        &api.services.reader.load(),
+        &deleted_tokens,
+        revives_tokens,
+    ));
     lines.extend(restored_global_tokens_warning(&api));
     let failovers = api.services.reader.load().failover_records();
     lines.extend(describe_lost_failovers(failovers.keys()).map(|line| line + "\n"));
@@ -158,7 +162,11 @@ fn restored_global_tokens_warning(api: &Api) -> Option<String> {
 }
 
 /// Lists the tokens of the snapshot that had been deleted in this cluster.
-fn describe_deleted_tokens(tokens: &[Arc<AclToken>], are_revived: bool) -> Option<String> {
+fn describe_deleted_tokens(
+    view: &View,
+    tokens: &[Arc<AclToken>],
+    are_revived: bool,
+) -> Option<String> {
     if tokens.is_empty() {
         return None;
     }
@@ -170,7 +178,7 @@ fn describe_deleted_tokens(tokens: &[Arc<AclToken>], are_revived: bool) -> Optio
     };
     let mut lines = vec![heading.to_owned()];
     for token in tokens.iter().take(DELETED_TOKENS_LISTED_MAX) {
-        let AuditCaller { name, accessor } = describe_token(token);
+        let AuditCaller { name, accessor } = describe_token(view, token);
         let accessor = accessor.as_ref().map_or("<hidden>", UuidText::as_str);
         lines.push(format!("  {accessor} {name:?}"));
     }
