@@ -152,6 +152,15 @@ class Versions(PageTest):
         self.browser.sees("older values removed", "set current")
         self.assertNotRegex(self.browser.text(), r"\+ the value|Restore")
 
+    def test_forgotten_value_cannot_be_restored_before_the_list_is_reloaded(self):
+        agent = self.example()
+        agent.put("kv/a/b", "second")
+        self.open("dc1/kv/a/b/edit", "Restore")
+        agent.run("kv", "history", "-forget", "a/b")
+        self.browser.click("Restore")
+        self.browser.sees("This version cannot be restored", "older values removed")
+        self.assertNotIn("the value", self.browser.text())
+
     def test_missing_versions_are_explained(self):
         agent = self.example('key_history { max_versions = 2 excluded_prefixes = ["vault/"] }')
         for value in "1", "2", "3", "4":

@@ -165,16 +165,17 @@ export class VersionList {
   }
 
   /**
+   * Always asks the servers, because an operator may have removed the value since the list was loaded.
    * @param {Version} version
    * @returns {Promise<Version>}
    */
   async #withValue(version) {
-    if (hasValue(version)) return version;
     /** @type {KeyHistory | null} */
     const history = await fetchJson(historyPath(this.#key), { version: version.Index });
     const complete = history?.Versions.find(it => it.Index === version.Index && it.IsRestorable && hasValue(it));
-    if (!complete) throw new ApiError('This value is no longer available');
-    return complete;
+    if (complete) return complete;
+    this.#load();
+    throw new ApiError('This value is no longer available');
   }
 
   /** @param {Version} version */
