@@ -27,8 +27,7 @@ use crate::endpoint::acl::links::{
     resolve_role_links, store_linked_builtin_policy, validate_identities,
 };
 use crate::endpoint::acl::{
-    authorize_and_read_acls, primary, require_acl_read, require_acl_write, require_acls_enabled,
-    respond_with_acl_list,
+    primary, require_acl_read, require_acl_write, require_acls_enabled, respond_with_acl_list,
 };
 use crate::error::ApiError;
 use crate::json::acl::input::{TokenInput, read_bootstrap_secret, read_token_input};
@@ -39,9 +38,9 @@ use crate::read::blocking::read_view;
 use crate::read::scan::SharedCall;
 use crate::relay::{forward_to_datacenter, forward_to_primary};
 use crate::request::body::read_json_body_bytes;
-use crate::request::call::ApiCall;
+use crate::request::call::{ApiCall, ReadOptions};
 use crate::request::inputs::ReadInputs;
-use crate::response::json;
+use crate::response::{QueryMeta, json};
 
 /// Creates the initial management token. Newer clients may supply its secret in the request body.
 pub(super) async fn bootstrap_acl(
@@ -125,14 +124,12 @@ fn was_issued_by_auth_method(token: &AclToken, method: &str) -> bool {
 pub(super) async fn get_self_token(api: Api, call: ApiCall) -> Result<Response, ApiError> {
     require_acls_enabled(&api)?;
     let options = call.parse_read_options(&api.options)?;
-    let (view, index) =
-        read_view(&api, options, vec![Topic::Acl], |view| view.table_revisions().acl).await?;
     let secret = api.services.tokens.token_secret_for_principal(&call.principal);
-    let secret = secret.filter(|secret| {
-        secret.as_str() != ANONYMOUS_SECRET || call.token_sent_by_client().is_some()
-    });
-    let token = secret
-        .and_then(|secret| view.acl_token_by_secret(SecretHash::from_secret(secret.as_str())));
+    let secret = secret
+        .filter(|it| it.as_str() != ANONYMOUS_SECRET || call.token_sent_by_client().is_some())
+        .map(|it| SecretHash::from_secret(it.as_str()));
+    let (view, index) = read_token_view(&api, options, secret).await?;
+    let token = secret.and_then(|secret| view.acl_token_by_secret(secret));
     if let Some(primary) = &api.options.primary_datacenter
         && token.is_none()
         && call.token_sent_by_client().is_some()
@@ -156,9 +153,13 @@ pub(super) async fn get_token(api: Api, call: ApiCall) -> Result<Response, ApiEr
     if should_forward_token_read(&api, &call).await? {
         return forward_to_primary(&api, &call, Method::GET, Bytes::new()).await;
     }
-    let (view, index) = authorize_and_read_acls(&api, &call).await?;
-    let accessor = call.required_path_suffix(MISSING_ID)?;
-    let token = view.acl_token(&parse_acl_id("token", &accessor)?).ok_or(TokenError::Unknown)?;
+    require_acl_read(&api, &call)?;
+    let options = call.parse_read_options(&api.options)?;
+    let accessor = parse_acl_id("token", &call.required_path_suffix(MISSING_ID)?)?;
+    let stored = api.services.reader.load().acl_token(&accessor);
+    let secret = stored.map(|token| SecretHash::from_secret(token.secret.as_str()));
+    let (view, index) = read_token_view(&api, options, secret).await?;
+    let token = view.acl_token(&accessor).ok_or(TokenError::Unknown)?;
     let token_json = TokenJson::new(&view, &token, secret_visibility_for_caller(&call));
     // As in Consul, the parameter's value is ignored.
     if !call.params.has("expanded") {
@@ -180,6 +181,17 @@ pub(super) async fn get_token(api: Api, call: ApiCall) -> Result<Response, ApiEr
         resolved_by_agent: api.options.node.as_str(),
     };
     index.json_response(&call, &expanded)
+}
+
+/// Performs a read that may block until the token with `secret`, its policies or its roles change.
+/// Without a secret, any ACL write ends the wait.
+async fn read_token_view(
+    api: &Api,
+    options: ReadOptions,
+    secret: Option<SecretHash>,
+) -> Result<(Arc<View>, QueryMeta), ApiError> {
+    let topics = vec![secret.map_or(Topic::Acl, Topic::Token)];
+    read_view(api, options, topics, |view| view.table_revisions().acl).await
 }
 
 /// Returns whether a read of the token in the request path must be forwarded to the primary

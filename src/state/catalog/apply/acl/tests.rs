@@ -104,7 +104,12 @@ fn change_wakes_only_the_tokens_that_it_concerns() {
         (Command::AclTokenDelete(AclDelete { id: numbered_uuid(2) }), [false, false, true]),
     ] {
         let revision = Revision(catalog.table_revisions().applied.0 + 1);
+        let replicated = catalog.policy_and_role_tables();
         let (_, changes) = apply(&mut catalog, revision, Now(0), &command);
+        // The primary datacenter builds no page for its secondaries after a write of a token.
+        let is_token_write =
+            matches!(command, Command::AclTokenSet(_) | Command::AclTokenDelete(_));
+        assert_eq!(catalog.policy_and_role_tables() == replicated, is_token_write, "{command:?}");
         let is_woken = |token: &AclToken| {
             changes.topics.contains(&Topic::Token(SecretHash::from_secret(token.secret.as_str())))
         };
