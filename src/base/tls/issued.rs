@@ -8,7 +8,6 @@
 //!
 //! TLS session resumption is disabled, since a resumed handshake verifies no certificate.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustls::client::danger::ServerCertVerifier;
@@ -70,11 +69,12 @@ impl AgentTls {
         Ok(())
     }
 
-    /// Refuses RPC connections with these keys, and closes the open ones in both directions.
-    pub fn set_revoked_keys(&self, keys: BTreeSet<Digest>) {
-        if *self.0.revoked_keys.borrow() != keys {
-            self.0.revoked_keys.send_replace(keys);
-        }
+    /// While `key` is revoked, refuses its RPC connections, and closes the open ones in both
+    /// directions.
+    pub fn set_key_revoked(&self, key: Digest, is_revoked: bool) {
+        self.0
+            .revoked_keys
+            .send_if_modified(|keys| if is_revoked { keys.insert(key) } else { keys.remove(&key) });
     }
 
     /// Switches new connections to `loaded` combined with `state`. The caller holds the lock of the

@@ -22,6 +22,7 @@ use lictor_config::Config;
 use lictor_state::acl::stored::SecretHash;
 use lictor_state::catalog::Command;
 use lictor_state::catalog::command::Enrolment;
+use lictor_state::catalog::pki::Pki;
 use lictor_state::catalog::reply::Topic;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -71,6 +72,8 @@ pub(crate) struct CertificateRenewer {
     catalog: CatalogAccess,
     members: PoolHandle,
     tls: AgentTls,
+    /// The tables whose revoked keys `tls` has.
+    followed: Pki,
     failure_warning: LogThrottle,
 }
 
@@ -96,6 +99,7 @@ impl CertificateRenewer {
             catalog: catalog.clone(),
             members: members.clone(),
             tls: tls.clone(),
+            followed: Pki::default(),
             failure_warning: LogThrottle::default(),
         })
     }
@@ -215,9 +219,12 @@ impl CertificateRenewer {
     }
 
     /// Applies the catalog's trusted CAs and revoked keys to this server's connections.
-    fn follow_catalog(&self) {
+    fn follow_catalog(&mut self) {
         let view = self.catalog.reader.load();
-        self.tls.set_revoked_keys(view.pki().revoked_keys().copied().collect());
+        for (key, is_revoked) in view.pki().revocations_since(&self.followed) {
+            self.tls.set_key_revoked(key, is_revoked);
+        }
+        self.followed = view.pki().clone();
         if let Some(ca) = view.pki().authority()
             && self.has_current_authority()
             && let Err(error) = self.tls.set_cluster_roots(authority::trusted_roots(ca))

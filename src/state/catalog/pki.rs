@@ -11,12 +11,14 @@ use imbl::OrdMap;
 use lictor_base::model::cluster::enrolment::{
     Authority, Digest, EnrolmentError, JoinToken, Machine,
 };
+use lictor_base::model::limits::{CERTIFICATE_TTL_MAX, JOIN_TOKEN_RETENTION};
 use lictor_base::model::name::NodeName;
 use lictor_base::model::time::Now;
 use lictor_base::model::uuid_text::UuidText;
 
 use crate::acl::stored::SecretHash;
 use crate::catalog::command::Enrolment;
+use crate::catalog::diff::diff_maps;
 use crate::catalog::multi_map::MultiMap;
 use crate::catalog::state::Catalog;
 
@@ -26,6 +28,7 @@ pub struct Pki {
     pub(in crate::catalog) authority: Option<Arc<Authority>>,
     /// Join tokens by the hash of their secret.
     pub(in crate::catalog) join_tokens: OrdMap<Digest, Arc<JoinToken>>,
+    join_tokens_by_expiry: MultiMap<Now, Digest>,
     pub(in crate::catalog) machines: OrdMap<NodeName, Arc<Machine>>,
     /// Index of machines by key.
     machine_keys: OrdMap<Digest, NodeName>,
@@ -35,6 +38,7 @@ pub struct Pki {
     machine_ids: MultiMap<String, NodeName>,
     /// The keys of removed machines, with the time of the removal.
     pub(in crate::catalog) revoked: OrdMap<Digest, Now>,
+    revoked_by_time: MultiMap<Now, Digest>,
 }
 
 impl Pki {
@@ -78,6 +82,14 @@ impl Pki {
         self.revoked.keys()
     }
 
+    /// Returns the keys whose revocation has changed since `before`, and whether each is revoked.
+    pub fn revocations_since<'a>(
+        &'a self,
+        before: &'a Self,
+    ) -> impl Iterator<Item = (Digest, bool)> {
+        diff_maps(&before.revoked, &self.revoked).map(|(key, _, now)| (*key, now.is_some()))
+    }
+
     #[must_use]
     pub fn is_revoked(&self, key: &Digest) -> bool {
         self.revoked.contains_key(key)
@@ -94,7 +106,41 @@ impl Pki {
     }
 
     pub(in crate::catalog) fn put_join_token(&mut self, token: JoinToken) {
+        self.remove_join_token(token.secret_hash);
+        self.join_tokens_by_expiry.insert(token.expires, token.secret_hash);
         self.join_tokens.insert(token.secret_hash, Arc::new(token));
+    }
+
+    pub(in crate::catalog) fn remove_join_token(&mut self, secret_hash: Digest) {
+        if let Some(token) = self.join_tokens.remove(&secret_hash) {
+            self.join_tokens_by_expiry.remove(token.expires, secret_hash);
+        }
+    }
+
+    /// Returns the join tokens that expired at least [`JOIN_TOKEN_RETENTION`] ago.
+    pub(in crate::catalog) fn stale_join_tokens(&self, now: Now) -> Vec<Digest> {
+        let tokens = self.join_tokens_by_expiry.iter();
+        let stale = tokens.take_while(|(expires, _)| expires.after(JOIN_TOKEN_RETENTION) <= now);
+        stale.map(|(_, secret_hash)| *secret_hash).collect()
+    }
+
+    pub(in crate::catalog) fn revoke_key(&mut self, key: Digest, now: Now) {
+        self.remove_revocation(key);
+        self.revoked.insert(key, now);
+        self.revoked_by_time.insert(now, key);
+    }
+
+    pub(in crate::catalog) fn remove_revocation(&mut self, key: Digest) {
+        if let Some(revoked_at) = self.revoked.remove(&key) {
+            self.revoked_by_time.remove(revoked_at, key);
+        }
+    }
+
+    /// Returns the revoked keys whose certificates have all expired.
+    pub(in crate::catalog) fn stale_revocations(&self, now: Now) -> Vec<Digest> {
+        let keys = self.revoked_by_time.iter();
+        let stale = keys.take_while(|(revoked_at, _)| revoked_at.after(CERTIFICATE_TTL_MAX) < now);
+        stale.map(|(_, key)| *key).collect()
     }
 
     pub(in crate::catalog) fn put_machine(&mut self, machine: Machine) {
@@ -135,6 +181,11 @@ impl Pki {
         if sizes != [self.machines.len(); 3] {
             violations.push("the machine indexes contain stale entries".to_owned());
         }
+        let by_time = [&self.join_tokens_by_expiry, &self.revoked_by_time];
+        if by_time.map(|index| index.iter().count()) != [self.join_tokens.len(), self.revoked.len()]
+        {
+            violations.push("join tokens or revoked keys are not indexed by time".to_owned());
+        }
     }
 }
 
@@ -153,7 +204,7 @@ impl Catalog {
     /// Gives a machine a new key and revokes its old one, in a catalog that is about to be restored.
     pub fn replace_machine_key(&mut self, node: &NodeName, key: Digest, now: Now) {
         let Some(machine) = self.pki.remove_machine(node) else { return };
-        self.pki.revoked.insert(machine.key, now);
+        self.pki.revoke_key(machine.key, now);
         self.pki.put_machine(Machine { key, ..Machine::clone(&machine) });
     }
 

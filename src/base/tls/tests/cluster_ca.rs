@@ -1,6 +1,5 @@
 //! Tests the cluster CA, and connections between agents that use its certificates.
 
-use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
@@ -245,7 +244,7 @@ async fn enrolled_agents_verify_each_other() {
     waiting.set_cluster_roots(trusted_roots(&ca)).unwrap();
     assert_outcome(&waiting, &server, "refused: a connection without a client certificate").await;
     waiting.install_certificate(&key, &issue(&ca, AgentRole::Server).1).unwrap_err();
-    server.set_revoked_keys(BTreeSet::from([key_digest(&key).unwrap()]));
+    server.set_key_revoked(key_digest(&key).unwrap(), true);
     assert_outcome(&client, &server, "refused: this machine was removed").await;
     server.set_cluster_roots(trusted_roots(&rotate_authority(&ca, now(), None).unwrap())).unwrap();
     assert_outcome(&waiting, &server, "refused: a connection without").await;

@@ -1,6 +1,5 @@
 //! Tests the Enrolment lane and revocation over TLS on the loopback interface.
 
-use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -144,11 +143,11 @@ async fn revocation_closes_open_connections() {
         async || client.connect_rpc(TcpStream::connect(server).await.unwrap(), server).await;
     let mut stream = connect().await.unwrap();
     RpcHello::new(RpcLane::Requests, None).client_handshake(&mut stream).await.unwrap();
-    tls.set_revoked_keys(BTreeSet::from([key]));
+    tls.set_key_revoked(key, true);
     timeout(Duration::from_secs(30), stream.read_u8()).await.unwrap().unwrap_err();
     let refusal = refusal_of(connect().await.unwrap(), RpcLane::Requests).await;
     assert_eq!(refusal, "this machine was removed from the cluster, and its key is revoked");
-    client.set_revoked_keys(BTreeSet::from([server_key]));
+    client.set_key_revoked(server_key, true);
     let error = connect().await.err().unwrap();
     assert_eq!(error.to_string(), "the server was removed from the cluster");
 }
@@ -165,7 +164,7 @@ async fn revocation_closes_outgoing_connections() {
     RpcHello::new(RpcLane::Requests, None).client_handshake(&mut stream).await.unwrap();
     let revoke = async {
         tokio::task::yield_now().await;
-        caller.set_revoked_keys(BTreeSet::from([key]));
+        caller.set_key_revoked(key, true);
     };
     let (read, ()) = tokio::join!(timeout(Duration::from_secs(30), stream.read_u8()), revoke);
     let written = tokio::io::AsyncWriteExt::write_u8(&mut stream, 0).await;

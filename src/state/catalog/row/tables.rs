@@ -143,7 +143,7 @@ tables! {
         label: Some("revoked keys"),
         keys: catalog.pki.revoked.keys().copied().map(RowKey::RevokedKey),
         value: catalog.pki.revoked.get_key_value(key)?,
-        load: |(key, removed)| catalog.pki.revoked.insert(key, removed),
+        load: |(key, removed)| catalog.pki.revoke_key(key, removed),
     }
     /// A node and its revision.
     Node(name: NodeName) {

@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use lictor_base::model::cluster::enrolment::{
-    Authority, Digest, EnrolmentError, JoinToken, Machine,
-};
-use lictor_base::model::limits::{CERTIFICATE_TTL_MAX, JOIN_TOKEN_RETENTION, JOIN_TOKENS_MAX};
+use lictor_base::model::cluster::enrolment::{Authority, EnrolmentError, JoinToken, Machine};
+use lictor_base::model::limits::JOIN_TOKENS_MAX;
 use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 
@@ -38,7 +36,7 @@ pub(super) fn set_authority(
     Reply::Done(revision)
 }
 
-/// Stores a new join token, and deletes those that expired [`JOIN_TOKEN_RETENTION`] ago.
+/// Stores a new join token, and deletes the stale ones.
 pub(super) fn create_join_token(
     catalog: &mut Catalog,
     revision: Revision,
@@ -50,13 +48,12 @@ pub(super) fn create_join_token(
     if pki.join_token(&token.secret_hash).is_some() {
         return Reply::CasMismatch;
     }
-    let stale = pki.join_tokens().filter(|it| it.expires.after(JOIN_TOKEN_RETENTION) <= now);
-    let stale: Vec<Digest> = stale.map(|it| it.secret_hash).collect();
+    let stale = pki.stale_join_tokens(now);
     if JOIN_TOKENS_MAX <= pki.join_tokens.len() - stale.len() {
         return Reply::Rejected(Rejection::Enrolment(EnrolmentError::TooManyTokens));
     }
     for hash in stale {
-        pki.join_tokens.remove(&hash);
+        pki.remove_join_token(hash);
         record_pki_change(RowKey::JoinToken(hash), changes);
     }
     pki.put_join_token(JoinToken { uses: 0, ..token.clone() });
@@ -139,15 +136,12 @@ pub(super) fn remove_machine(
     record_pki_change(RowKey::Machine(machine.node.clone()), changes);
     acl::delete_token(catalog, revision, &machine.accessor, changes);
     registration::remove_node(catalog, revision, &machine.node, changes);
-    let revoked = &mut catalog.pki.revoked;
     let now = catalog.tables.clock;
-    for (key, removed) in revoked.clone() {
-        if removed.after(CERTIFICATE_TTL_MAX) < now {
-            revoked.remove(&key);
-            record_pki_change(RowKey::RevokedKey(key), changes);
-        }
+    for key in catalog.pki.stale_revocations(now) {
+        catalog.pki.remove_revocation(key);
+        record_pki_change(RowKey::RevokedKey(key), changes);
     }
-    revoked.insert(machine.key, now);
+    catalog.pki.revoke_key(machine.key, now);
     record_pki_change(RowKey::RevokedKey(machine.key), changes);
     Reply::Done(revision)
 }

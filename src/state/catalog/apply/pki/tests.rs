@@ -244,6 +244,27 @@ fn join_tokens_are_limited_and_pruned() {
 }
 
 #[test]
+fn pruning_visits_only_stale_join_tokens_and_revocations() {
+    let mut cluster = Cluster::new();
+    cluster.admit(enrolment("m1", Some("t")));
+    // The indexes lack these rows, so only a scan of the tables would find that they are stale.
+    let token = JoinToken { expires: Now(0), ..join_token("stale", 1) };
+    cluster.catalog.pki.join_tokens.insert(token.secret_hash, token.clone().into());
+    cluster.catalog.pki.revoked.insert(Digest::of(b"stale"), Now(0));
+    let before = cluster.catalog.pki.clone();
+    let now = Now(1).after(CERTIFICATE_TTL_MAX);
+    let remove = Command::MachineRemove(MachineRemove { node: NodeName::new("m1").unwrap() });
+    for command in [Command::JoinTokenCreate(Box::new(join_token("new", 1))), remove] {
+        let revision = next_revision(&cluster.catalog);
+        apply(&mut cluster.catalog, revision, now, &command);
+    }
+    let pki = cluster.catalog.pki();
+    assert!(pki.join_token(&token.secret_hash).is_some());
+    let changes: Vec<_> = pki.revocations_since(&before).collect();
+    assert_eq!(changes, [(enrolment("m1", None).key, true)]);
+}
+
+#[test]
 fn restore_neither_locks_out_a_machine_nor_undoes_a_removal() {
     let mut cluster = Cluster::new();
     cluster.admit(enrolment("m1", Some("t")));
