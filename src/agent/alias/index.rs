@@ -21,7 +21,9 @@ pub(crate) struct AliasIndex {
     by_remote_node: MultiMap<NodeName, CheckId>,
     by_secret: MultiMap<String, CheckId>,
     /// The keys of `by_remote_node`.
-    pub(crate) remote_nodes: Arc<BTreeSet<NodeName>>,
+    pub(crate) remote_nodes: BTreeSet<NodeName>,
+    /// The nodes that the last update has added to `remote_nodes`, or removed from it.
+    pub(crate) added_or_removed_nodes: Vec<NodeName>,
     /// The result of [`find_primary_guards`]. It is empty while there is no alias.
     pub(super) guards: CheckOwners,
 }
@@ -70,6 +72,12 @@ impl AliasIndex {
         }
         affected.extend(owners.iter().flat_map(|owner| list_aliases_of(local, owner.as_ref())));
         affected.extend(redefined);
+        // Each added or removed node can move one other node across the limit of subscriptions.
+        if let shift @ 1.. = self.added_or_removed_nodes.len() {
+            let nodes = self.remote_nodes.iter().take(ALIASED_NODES_MAX + shift);
+            let moved = nodes.skip(ALIASED_NODES_MAX.saturating_sub(shift));
+            affected.extend(moved.flat_map(|node| self.by_remote_node.get(node.clone())).cloned());
+        }
         self.add_dependents(&affected, targets)
     }
 
@@ -78,9 +86,10 @@ impl AliasIndex {
         self.add_dependents(self.by_secret.get(secret), Vec::new())
     }
 
-    /// Returns the aliases that a change of another node can affect.
-    pub(crate) fn find_affected_by_remote_nodes(&self) -> BTreeSet<CheckId> {
-        self.add_dependents(self.by_remote_node.iter().map(|(_, id)| id), Vec::new())
+    /// Returns the aliases that a change of these remote nodes affects.
+    pub(crate) fn find_affected_by_nodes(&self, nodes: Vec<NodeName>) -> BTreeSet<CheckId> {
+        let aliases = nodes.into_iter().flat_map(|node| self.by_remote_node.get(node));
+        self.add_dependents(aliases, Vec::new())
     }
 
     /// Returns whether `node` is beyond the number to which a client agent subscribes.
@@ -122,16 +131,14 @@ impl AliasIndex {
                 tokens.forget(secret);
             }
         }
-        for remote in nodes {
-            match (
-                self.remote_nodes.contains(remote),
-                self.by_remote_node.contains_key(remote.clone()),
-            ) {
-                (false, true) => Arc::make_mut(&mut self.remote_nodes).insert(remote.clone()),
-                (true, false) => Arc::make_mut(&mut self.remote_nodes).remove(remote),
-                (true, true) | (false, false) => continue,
-            };
-        }
+        nodes.retain(|&remote| {
+            if self.by_remote_node.contains_key(remote.clone()) {
+                self.remote_nodes.insert(remote.clone())
+            } else {
+                self.remote_nodes.remove(remote)
+            }
+        });
+        self.added_or_removed_nodes = nodes.into_iter().cloned().collect();
     }
 
     /// Returns the existing `aliases`, and those that mirror one of them or of the `targets`.

@@ -9,6 +9,7 @@
 //! quotes only the checks that the agent's default token can read.
 
 mod index;
+mod nodes;
 mod tokens;
 
 use std::collections::BTreeSet;
@@ -25,6 +26,7 @@ use lictor_state::acl::{Authorizer, TokenError};
 use lictor_state::catalog::View;
 
 pub(crate) use crate::alias::index::AliasIndex;
+pub(crate) use crate::alias::nodes::AliasedNodes;
 pub(crate) use crate::alias::tokens::AliasTokens;
 use crate::lifecycle::Phase;
 use crate::{LocalCheck, LocalView};

@@ -266,7 +266,7 @@ fn only_remote_nodes_are_watched() {
     let mut evaluator = Evaluator::new();
     let view = View::new(Catalog::default());
     evaluator.refresh(&mut local, &view);
-    assert_eq!(*evaluator.index.remote_nodes, [node("n2")].into());
+    assert_eq!(evaluator.index.remote_nodes, [node("n2")].into());
     local.take_check(&check_id("a"));
     evaluator.refresh(&mut local, &view);
     assert!(evaluator.index.remote_nodes.is_empty());
@@ -285,15 +285,17 @@ fn alias_keeps_its_status_until_its_node_is_cached() {
 #[test]
 fn alias_of_a_node_beyond_the_limit_is_critical() {
     let mut local = LocalView::default();
-    for number in 0..=lictor_base::model::limits::ALIASED_NODES_MAX {
+    let mut evaluator = Evaluator::new();
+    let cache = CachedCatalog::default().view(ExcerptSet::default());
+    // The last registration pushes the first one beyond the limit.
+    for number in (0..=lictor_base::model::limits::ALIASED_NODES_MAX).rev() {
         let name = format!("m{number:03}");
         let alias = alias_check(&name, Some(&name), None);
         local::upsert_check(&mut local, alias, DefinitionSource::Http, ScriptPolicy::Never)
             .unwrap();
         local::set_check_result(&mut local, &check_id(&name), HealthStatus::Passing, String::new());
+        assert!(evaluator.refresh(&mut local, &cache).len() <= 3);
     }
-    let cache = CachedCatalog::default().view(ExcerptSet::default());
-    evaluate_all(&mut local, &cache);
     let critical = local.checks.values().filter(|check| check.status == HealthStatus::Critical);
     let outputs: Vec<_> = critical.map(|check| &check.output).collect();
     assert_eq!(outputs, ["Node m512 is not watched: a client agent can mirror at most 512 nodes"]);
@@ -328,7 +330,10 @@ fn change_affects_only_the_aliases_that_lead_to_it() {
     assert_eq!(evaluator.refresh(&mut local, &view), ["new"]);
     let of_token = evaluator.index.find_affected_by_token("service:db".to_owned());
     assert_eq!(of_token, ["direct", "nested"].map(check_id).into());
-    assert_eq!(evaluator.index.find_affected_by_remote_nodes(), [check_id("remote")].into());
+    register(&mut local, service("f", vec![alias_check("far", Some("n3"), None)]));
+    assert_eq!(evaluator.refresh(&mut local, &view), ["far"]);
+    let of_node = evaluator.index.find_affected_by_nodes(vec![node("n2")]);
+    assert_eq!(of_node, [check_id("remote")].into());
 }
 
 #[test]

@@ -8,6 +8,7 @@ use lictor_base::model::definition::{Probe, ServiceDefinition};
 use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::recent_changes::requested_container_state;
+use lictor_state::catalog::diff::diff_maps;
 
 use crate::containers::{ContainerList, ContainerRegistration, SkipReason};
 use crate::local::{self, ExistingChecks};
@@ -57,6 +58,15 @@ pub(crate) fn apply_containers(
         list.problems.iter().filter(|it| !it.lost_instance.as_ref().is_some_and(is_replaced));
     problems.extend(lasting.cloned());
     problems
+}
+
+/// Returns whether a change has replaced or removed a service or check of a container.
+pub(crate) fn displaces_container(before: &LocalView, after: &LocalView) -> bool {
+    let services = diff_maps(&before.services, &after.services);
+    let checks = diff_maps(&before.checks, &after.checks);
+    (services.filter_map(|(_, old, _)| Some(old?.origin)))
+        .chain(checks.filter_map(|(_, old, _)| Some(old?.origin)))
+        .any(|origin| origin == DefinitionSource::Container)
 }
 
 /// Returns a problem for each service that is published on loopback, and that other machines

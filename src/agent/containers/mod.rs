@@ -40,7 +40,9 @@ use lictor_base::model::report::agent_problem::AgentProblem;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub(crate) use self::apply::{apply_containers, build_loopback_problems, reject_if_container_owns};
+pub(crate) use self::apply::{
+    apply_containers, build_loopback_problems, displaces_container, reject_if_container_owns,
+};
 use crate::probe::ProbeResult;
 
 /// The agent's source of [`ContainerList`]s. The default feed has no containers and never changes.

@@ -195,9 +195,10 @@ impl EngineWatcher {
         let mut has_list = false;
         let mut has_failed = false;
         let partial_list_due = Instant::now() + STARTUP_WAIT_MAX * 4 / 5;
+        let mut publication_due = self.inventory.next_crash_report(self.clock.now());
         loop {
             let has_published = self.lists.borrow().is_some();
-            let crash_report_due = self.inventory.next_crash_report(self.clock.now());
+            let mut is_amid_inspections = false;
             tokio::select! {
                 stream = &mut subscription, if events.is_none() => {
                     // List after subscribing: otherwise a change between the two is missed.
@@ -230,7 +231,7 @@ impl EngineWatcher {
                 },
                 Ok(()) = self.address_changes.changed() => return Ok(()),
                 () = sleep_until(partial_list_due), if has_list && !has_published => {}
-                () = self.clock.sleep_until_deadline(crash_report_due) => {}
+                () = self.clock.sleep_until_deadline(publication_due) => {}
                 Some((id, result)) = inspections.next() => {
                     let id: String = id;
                     let result: Result<_, _> = result;
@@ -238,6 +239,7 @@ impl EngineWatcher {
                     if self.inventory.record_inspection(&id, result, &self.context, self.clock.now()) {
                         schedule.list_within(delay);
                     }
+                    is_amid_inspections = !schedule.queue.is_empty();
                 }
             }
             while inspections.len() < INSPECTIONS_RUNNING_MAX
@@ -245,6 +247,13 @@ impl EngineWatcher {
             {
                 inspections.push(inspect_container(client, &api.root, id));
             }
+            // A publication visits all containers, so a series of inspections shares them.
+            if is_amid_inspections {
+                let soon = self.clock.now().after(LIST_DELAY);
+                publication_due = Some(publication_due.map_or(soon, |due| due.min(soon)));
+                continue;
+            }
+            publication_due = self.inventory.next_crash_report(self.clock.now());
             // The very first list replaces what the catalog has, so wait for its inspections, but
             // not for so long that one hung container makes the agent start without the others.
             let is_complete = inspections.is_empty() || partial_list_due <= Instant::now();

@@ -9,7 +9,7 @@ use lictor_base::model::name::{CheckId, NameError, ServiceId};
 use lictor_base::model::report::recent_changes::{Author, ChangeSource};
 use lictor_state::acl::Authorizer;
 
-use crate::containers::reject_if_container_owns;
+use crate::containers::{displaces_container, reject_if_container_owns};
 use crate::local::{self, CheckChange, ExistingChecks};
 use crate::probe::truncate_output;
 use crate::sync::task::Generation;
@@ -66,6 +66,10 @@ impl AgentTask {
             _ => Vec::new(),
         };
         let after = self.view_with_action_applied(action)?;
+        // A container's problem can be an ID that this change releases or takes over.
+        let affects_containers = container_token.is_some()
+            || self.has_container_problems
+            || displaces_container(&self.local, &after);
         self.persist_and_publish_view(after, author).await?;
         for id in &renewed {
             self.tracker.renew_registration(id, self.clock.now());
@@ -73,7 +77,7 @@ impl AgentTask {
         if let Some(token) = container_token {
             self.container_token = token;
         }
-        if self.containers.has_services() {
+        if affects_containers && self.containers.has_services() {
             self.refresh_containers().await;
         }
         Ok(Some(*self.generation.borrow()))

@@ -34,10 +34,11 @@ impl AgentTask {
     }
 
     pub(super) fn report_container_problems(
-        &self,
+        &mut self,
         mut problems: Vec<AgentProblem>,
         list: &ContainerList,
     ) {
+        self.has_container_problems = !problems.is_empty() || !list.problems.is_empty();
         let loopback = build_loopback_problems(list);
         if !loopback.is_empty() && self.has_remote_peers() {
             problems.extend(loopback);

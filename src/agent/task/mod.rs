@@ -19,7 +19,7 @@ mod recovery;
 
 mod persist;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ use arc_swap::ArcSwap;
 use lictor_base::model::definition::{CheckDefinition, ServiceDefinition};
 use lictor_base::model::health::HealthStatus;
 use lictor_base::model::limits::{CHECK_OUTPUT_STORED_BYTES_MAX, PROBES_RUNNING_MAX};
-use lictor_base::model::name::{CheckId, NodeName, ServiceId};
+use lictor_base::model::name::{CheckId, ServiceId};
 use lictor_base::model::report::agent_problem::AgentProblem;
 use lictor_base::model::report::recent_changes::{Author, ChangeRecorder};
 use lictor_base::model::time::Now;
@@ -120,6 +120,8 @@ pub(crate) struct AgentTask {
     pub(crate) recent_changes: ChangeRecorder,
     containers: ContainerFeed,
     container_token: String,
+    /// Whether a container was skipped, has crashed or has a problem with its labels.
+    has_container_problems: bool,
     pub(crate) late_checks: LateCheckReporter,
     store: AgentStore,
     states: persist::StateWriter,
@@ -137,9 +139,7 @@ pub(crate) struct AgentTask {
     reader: ViewReader,
     /// Subscribes a client agent to those nodes.
     proposer: Arc<dyn Proposer>,
-    /// The remote nodes that alias checks refer to, and a waiter that wakes when one of them
-    /// changes.
-    aliased_nodes: (Arc<BTreeSet<NodeName>>, Option<TopicWaiter>),
+    aliased_nodes: alias::AliasedNodes,
     clock: AgentClock,
     tasks: TaskTracker,
     /// Whether `run` has been called before. `run` is called again only after a panic, and must
@@ -200,6 +200,7 @@ impl AgentTask {
             recent_changes: ChangeRecorder::default(),
             containers,
             container_token,
+            has_container_problems: false,
             late_checks: LateCheckReporter::default(),
             states: persist::StateWriter::new(store.check_state_files()),
             store,
@@ -209,7 +210,7 @@ impl AgentTask {
             reap_due: now.after(REAP_INTERVAL),
             reader,
             proposer,
-            aliased_nodes: Default::default(),
+            aliased_nodes: alias::AliasedNodes::default(),
             clock,
             tasks,
             is_interrupted: false,
@@ -270,7 +271,7 @@ impl AgentTask {
                     None => is_open = false,
                 },
                 secret = self.alias_tokens.changed() => self.handle_alias_token_change(secret),
-                () = wait_for_aliased_node_change(&mut self.aliased_nodes.1) => self.handle_aliased_node_change(),
+                nodes = self.aliased_nodes.changed() => self.handle_aliased_node_change(nodes),
                 () = self.clock.sleep_until_deadline(next) => {}
             }
             stalls.watch(self.run_due_timers()).await;
@@ -496,13 +497,6 @@ fn report_orphaned_checks(orphans: &[OrphanedCheck], problems: &ProblemList) {
 }
 
 /// Waits until an aliased node changes, or forever if `waiter` is `None`.
-async fn wait_for_aliased_node_change(waiter: &mut Option<TopicWaiter>) {
-    match waiter {
-        Some(waiter) => waiter.changed().await,
-        None => std::future::pending().await,
-    }
-}
-
 /// Delay before a status change is persisted, so that one write covers many changes.
 const STATES_WRITE_DELAY: Duration = Duration::from_secs(1);
 

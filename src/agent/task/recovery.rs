@@ -45,7 +45,7 @@ impl AgentTask {
         self.tracker = CheckTracker::new(self.options.seed, self.options.check_concurrency);
         self.tracker.reconcile_with_local_view(&self.local, self.clock.now());
         self.alias_index = alias::AliasIndex::default();
-        self.aliased_nodes = Default::default();
+        self.aliased_nodes = alias::AliasedNodes::default();
         self.refresh_alias_checks();
         for id in self.local.checks.clone().keys() {
             self.schedule_persisting_state(id, STATES_WRITE_DELAY);

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lictor_base::model::health::HealthStatus;
-use lictor_base::model::name::CheckId;
+use lictor_base::model::name::{CheckId, NodeName};
 use lictor_base::model::time::{GoDuration, Now};
 use lictor_base::supervise::process::wall_time;
-use lictor_state::catalog::reply::Topic;
 
 use crate::alias::AliasIndex;
 use crate::lifecycle::result_lifetime;
@@ -175,17 +174,8 @@ impl AgentTask {
         let mut affected =
             self.alias_index.update(&self.local, &self.options.node, &mut self.alias_tokens);
         affected.extend(select(&self.alias_index));
-        let nodes = &self.alias_index.remote_nodes;
-        if std::mem::replace(&mut self.aliased_nodes.0, Arc::clone(nodes)) != *nodes {
-            let topics: Vec<Topic> = nodes.iter().cloned().map(Topic::Node).collect();
-            // Register the waiter before reading the catalog, so that no change is missed in
-            // between.
-            self.aliased_nodes.1 =
-                (!topics.is_empty()).then(|| self.reader.register_waiter(topics));
-            self.proposer.subscribe_to_nodes(nodes);
-            // The previous waiter may have had a change to report, and the excess nodes may differ.
-            affected.extend(self.alias_index.find_affected_by_remote_nodes());
-        }
+        // Watch new nodes before reading the catalog, so that no change is missed in between.
+        self.watch_aliased_nodes();
         let view = self.reader.load();
         let is_changed = alias::reevaluate_alias_checks(
             &mut self.local,
@@ -200,8 +190,22 @@ impl AgentTask {
         is_changed
     }
 
-    pub(super) fn handle_aliased_node_change(&mut self) {
-        if self.reevaluate_alias_checks(AliasIndex::find_affected_by_remote_nodes) {
+    fn watch_aliased_nodes(&mut self) {
+        let AliasIndex { remote_nodes, added_or_removed_nodes, .. } = &self.alias_index;
+        for node in added_or_removed_nodes {
+            if remote_nodes.contains(node) {
+                self.aliased_nodes.watch(node.clone(), &self.reader);
+            } else {
+                self.aliased_nodes.forget(node);
+            }
+        }
+        if !added_or_removed_nodes.is_empty() {
+            self.proposer.subscribe_to_nodes(remote_nodes);
+        }
+    }
+
+    pub(super) fn handle_aliased_node_change(&mut self, nodes: Vec<NodeName>) {
+        if self.reevaluate_alias_checks(|index| index.find_affected_by_nodes(nodes)) {
             self.publish_local_view(PublishTo::Catalog);
         }
     }

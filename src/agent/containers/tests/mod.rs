@@ -509,6 +509,24 @@ async fn files_and_the_api_win_over_containers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unrelated_registration_does_not_apply_the_containers() {
+    let (sender, receiver) = watch::channel(Some(container_list(&[])));
+    let containers = ContainerFeed { lists: Some(receiver), ..ContainerFeed::default() };
+    let harness = AgentHarness::start(HarnessOptions { containers, ..Default::default() });
+    // The agent is not told about this list, so the container shows whether it was applied.
+    sender.send_if_modified(|list| {
+        *list = Some(container_list(&[&container(WEB)]));
+        false
+    });
+    let has_container = || harness.agent.local().services.contains_key(&service_id("w"));
+    harness.agent.register_service(service("other", vec![]), false).await.unwrap();
+    assert!(!has_container());
+    harness.agent.reload(FileDefinitions::default()).await.unwrap();
+    assert!(has_container());
+    harness.shutdown().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn running_container_keeps_its_id_until_it_exits() {
     let old = container(WEB);
     let mut new = container(&format!("{WEB} 80/tcp>:9090"));
