@@ -118,16 +118,18 @@ impl Catalog {
         Attribution { description: self.redact_token_text(&token, &token.description), ..by }
     }
 
-    /// Returns the first line of the name or description of `token`, without its secret or that of
-    /// any stored token, in whatever case they are written.
+    /// Returns the first line of the name or description of `token`, without its secret. Also hides
+    /// each UUID that is the secret of a stored token, or of a deleted one that a restore can revive.
     #[must_use]
     pub fn redact_token_text(&self, token: &AclToken, text: &str) -> String {
-        let is_stored =
-            |secret: &str| self.acl.secrets.contains_key(&SecretHash::from_secret(secret));
+        let is_known = |secret: &str| {
+            let secret = SecretHash::from_secret(secret);
+            self.acl.secrets.contains_key(&secret) || self.is_token_deleted(secret)
+        };
         let text = UUID.replace_all(text, |found: &Captures<'_>| {
             let id = &found[0];
             let is_secret = token.secret.as_str().eq_ignore_ascii_case(id)
-                || [id, &id.to_lowercase(), &id.to_uppercase()].into_iter().any(is_stored);
+                || [id, &id.to_lowercase(), &id.to_uppercase()].into_iter().any(is_known);
             if is_secret { HIDDEN } else { id }.to_owned()
         });
         // The secret of a legacy or initial management token need not be a UUID.
