@@ -3,7 +3,7 @@
 use std::fmt::{self, Write as _};
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::number::Revision;
 use lictor_base::model::session::SessionId;
@@ -75,7 +75,21 @@ impl Serialize for Base64OrNull<'_> {
         if self.0.is_empty() {
             serializer.serialize_none()
         } else {
-            serializer.serialize_str(&STANDARD.encode(self.0))
+            serializer.serialize_str(&encode_base64(self.0))
         }
+    }
+}
+
+fn encode_base64(bytes: &[u8]) -> String {
+    cfg_select! {
+        any(target_arch = "x86_64", target_arch = "aarch64") => {
+            use std::sync::LazyLock;
+
+            use base64::engine::Simd;
+
+            static ENGINE: LazyLock<Simd> = LazyLock::new(|| Simd::standard(general_purpose::PAD));
+            ENGINE.encode(bytes)
+        }
+        _ => general_purpose::STANDARD.encode(bytes),
     }
 }
