@@ -351,7 +351,8 @@ class JoinTokens(ClusterTest):
         until(lambda: kept.dig("web.service.consul") == [kept.address], "the removal in DNS")
         until(lambda: removed.http("PUT", "kv/removed", self.token, "1")[0] != 200, "the end of its connections")
         # Neither a restore nor a restart undoes the removal.
-        self.admin("snapshot restore before.snap")
+        self.assertRegex(self.admin("snapshot restore before.snap"), rf"Left out: nodes \(1\).*{removed.name}")
+        self.assertNotIn(removed.address, self.first.dig("web.service.consul"))
         self.assertEqual(self.first.http("GET", "kv/after", self.token)[0], 404)
         chains = {host: host.certificate()["chain"] for host in (kept, late)}
         removed.kill()
@@ -365,10 +366,8 @@ class JoinTokens(ClusterTest):
         self.wait_for_writes(kept, late)
         until(lambda: kept.dig("late.service.consul") == [late.address], "a registration after the restore")
 
-        # The snapshot contained the node, which would keep the name taken.
         removed.kill()
         shutil.rmtree(removed.data)
-        self.deregister(removed)
         removed.start(f"{AGENT} -join-token {self.admin('invite')} {service('web')}")
         self.wait_for_web(kept)
 

@@ -237,6 +237,10 @@ fn decode_snapshot(
         });
         catalog.clear_pki();
     }
+    for node in catalog.omit_removed_machines(&api.services.reader.load_full()) {
+        let reason = "their machines were removed from this cluster";
+        provenance.count_skipped_record("nodes", reason, Some(node.to_string()));
+    }
     if source.is_some() {
         catalog.forget_failover_times();
     }

@@ -8,8 +8,8 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 
 use crate::acl::stored::{AclToken, SecretHash};
-use crate::catalog::apply::{acl, registration};
-use crate::catalog::command::{Enrolment, JoinTokenRevoke};
+use crate::catalog::apply::{acl, apply, registration};
+use crate::catalog::command::{Command, Enrolment, JoinTokenRevoke, MachineRemove};
 use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
@@ -169,6 +169,21 @@ pub(super) fn retain_live_pki(restored: &mut Catalog, live: &Catalog) {
 }
 
 impl Catalog {
+    /// Removes the machines that `live` has removed from this backup, and returns their names. Their
+    /// nodes would otherwise return to DNS, with checks that no agent can update.
+    pub fn omit_removed_machines(&mut self, live: &Self) -> Vec<NodeName> {
+        let removed = self.pki.machines().filter(|machine| {
+            live.pki.is_revoked(&machine.key) && live.pki.machine(&machine.node).is_none()
+        });
+        let removed: Vec<_> = removed.map(|machine| machine.node.clone()).collect();
+        for node in &removed {
+            let command = Command::MachineRemove(MachineRemove { node: node.clone() });
+            // The revision of the restore follows that of the backup, which must stay the same.
+            apply(self, self.tables.applied, self.tables.clock, &command);
+        }
+        removed
+    }
+
     /// Deletes the CA, the join tokens, and the machines with their agent tokens.
     pub fn clear_pki(&mut self) {
         for machine in std::mem::take(&mut self.pki).machines() {

@@ -265,6 +265,24 @@ fn pruning_visits_only_stale_join_tokens_and_revocations() {
 }
 
 #[test]
+fn backup_loses_the_nodes_of_removed_machines_unless_they_were_replaced() {
+    let mut cluster = Cluster::new();
+    for name in ["m1", "m2"] {
+        cluster.admit(enrolment(name, Some("t")));
+        assert!(cluster.run(&parse_command(&format!("node {name} {name}"))).is_ok());
+    }
+    let mut saved = cluster.catalog.clone();
+    cluster.remove("m1");
+    cluster.remove("m2");
+    assert_eq!(cluster.invite(join_token("u", 1)), Ok(true));
+    cluster.admit(Enrolment { key: Digest::of(b"new key"), ..enrolment("m2", Some("u")) });
+    assert_eq!(saved.omit_removed_machines(&cluster.catalog), [NodeName::new("m1").unwrap()]);
+    cluster.restore(&saved);
+    let nodes = ["m1", "m2", "s1"].map(|name| cluster.catalog.node(name).is_some());
+    assert_eq!(nodes, [false, true, true]);
+}
+
+#[test]
 fn restore_neither_locks_out_a_machine_nor_undoes_a_removal() {
     let mut cluster = Cluster::new();
     cluster.admit(enrolment("m1", Some("t")));

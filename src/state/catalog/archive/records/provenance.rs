@@ -32,12 +32,7 @@ pub struct SkippedRecords {
 }
 
 impl ArchiveProvenance {
-    pub(super) fn count_skipped_record(
-        &mut self,
-        kind: &str,
-        reason: &'static str,
-        name: Option<String>,
-    ) {
+    pub fn count_skipped_record(&mut self, kind: &str, reason: &'static str, name: Option<String>) {
         let name = name.map(|name| redacted_first_line(&name));
         match self.skipped.iter_mut().find(|entry| entry.kind == kind && entry.reason == reason) {
             Some(entry) => {
