@@ -149,3 +149,21 @@ fn tokens_of_earlier_versions_stay_deleted() {
     let read = |secret| agent.http("GET", &format!("/v1/kv/plain?token={secret}"), b"").0;
     assert_eq!(["root", LEAKED, SPARE].map(read), [403, 403, 200]);
 }
+
+/// Version 0.20.0 has changed three keys and forgotten the old value of one, before it was killed.
+#[test]
+fn old_values_of_earlier_versions_stay_in_the_history() {
+    let dir = unpack_data_dir(Path::new("tests/formats/1-history"));
+    let settings = r#"key_history { retention = "876000h" }"#;
+    let agent = TestAgent::server(&dir.path().join("data")).args(["-hcl", settings]).start();
+    for (key, expected) in [
+        ("timeout", &["NjA=", "MA==", "NDU=", "MzA="][..]),
+        ("password", &["bmV3"]),
+        ("deleted", &["Z29uZQ=="]),
+    ] {
+        let history = get_json(&agent, &format!("/v1/kv-history/app/{key}"));
+        let versions = history["Versions"].as_array().unwrap().iter();
+        let values: Vec<_> = versions.filter_map(|version| version["Value"].as_str()).collect();
+        assert_eq!(values, expected, "{key}");
+    }
+}
