@@ -351,7 +351,8 @@ class JoinTokens(ClusterTest):
         until(lambda: kept.dig("web.service.consul") == [kept.address], "the removal in DNS")
         until(lambda: removed.http("PUT", "kv/removed", self.token, "1")[0] != 200, "the end of its connections")
         # Neither a restore nor a restart undoes the removal.
-        self.assertRegex(self.admin("snapshot restore before.snap"), rf"Left out: nodes \(1\).*{removed.name}")
+        restore = self.first.run("lictor snapshot restore before.snap", self.token)
+        self.assertRegex(restore.stderr, rf"Left out: nodes \(1\).*{removed.name}")
         self.assertNotIn(removed.address, self.first.dig("web.service.consul"))
         self.assertEqual(self.first.http("GET", "kv/after", self.token)[0], 404)
         chains = {host: host.certificate()["chain"] for host in (kept, late)}
