@@ -137,7 +137,7 @@ pub(crate) struct AgentTask {
     reap_due: Now,
     /// Reads the catalog, for cluster maintenance and for alias checks that refer to other nodes.
     reader: ViewReader,
-    /// Subscribes a client agent to those nodes.
+    /// Subscribes a client agent to the nodes that alias checks mirror.
     proposer: Arc<dyn Proposer>,
     aliased_nodes: alias::AliasedNodes,
     clock: AgentClock,
@@ -496,7 +496,6 @@ fn report_orphaned_checks(orphans: &[OrphanedCheck], problems: &ProblemList) {
     problems.set(ProblemSource::SkippedChecks, orphans.iter().map(describe));
 }
 
-/// Waits until an aliased node changes, or forever if `waiter` is `None`.
 /// Delay before a status change is persisted, so that one write covers many changes.
 const STATES_WRITE_DELAY: Duration = Duration::from_secs(1);
 
