@@ -252,7 +252,8 @@ impl Catalog {
     /// Returns the revision at which a token, or any of its roles or policies, last changed.
     /// Deleting a linked policy or role raises it too, because that modifies the token or role that
     /// had the link.
-    pub(in crate::catalog) fn token_grants_revision(&self, secret: SecretHash) -> Revision {
+    #[must_use]
+    pub fn token_grants_revision(&self, secret: SecretHash) -> Revision {
         let Some(token) = self.acl_token_by_secret(secret) else { return Revision(0) };
         let roles = token.roles.iter().filter_map(|id| self.acl.roles.get(id));
         let mut last = token.modify_revision;

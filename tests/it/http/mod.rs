@@ -531,14 +531,13 @@ http_files! {
     address_spelling agent_check_kinds agent_check_numbers agent_checks agent_health agent_host
     agent_maintenance agent_members agent_metrics agent_monitor agent_self agent_service_hash
     agent_services agent_tag_override agent_tokens agent_version bad_http bad_json bad_txn
-    blocking_equal blocking_nodes blocking_queries blocking_reports blocking_service
-    blocking_token cached
-    catalog_odd_values catalog_reads catalog_register check_secrets consistency consumers
+    blocking_equal blocking_nodes blocking_queries blocking_reports blocking_service blocking_token
+    cached catalog_odd_values catalog_reads catalog_register check_secrets consistency consumers
     consumers_acl consumers_disabled coordinates cross_site cross_site_all dns_drain dns_explain
     events extended_fields external failover field_sizes filter_bad filter_endpoints
     filter_instances filter_nodes hand_written hand_written_ours held_back_body hidden_nodes indexes
-    internal_ui keyring kv_bytes
-    kv_cas kv_history kv_history_disabled kv_lock kv_lock_delay kv_raw kv_recurse_keys long_texts maintenance maintenance_acl
+    internal_ui keyring kv_bytes kv_cas kv_history kv_history_disabled kv_lock kv_lock_delay kv_raw
+    kv_recurse_keys long_texts maintenance maintenance_acl
     maintenance_replace_checks mesh mesh_kept mesh_newer methods not_unicode null_values operator
     operator_ours overview prepared_peers prepared_queries pretty read_parameters
     regular_expressions request_limits

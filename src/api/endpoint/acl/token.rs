@@ -191,7 +191,14 @@ async fn read_token_view(
     secret: Option<SecretHash>,
 ) -> Result<(Arc<View>, QueryMeta), ApiError> {
     let topics = vec![secret.map_or(Topic::Acl, Topic::Token)];
-    read_view(api, options, topics, |view| view.table_revisions().acl).await
+    let revision_of = |view: &View| {
+        let tables = view.table_revisions();
+        match secret.filter(|secret| view.acl_token_by_secret(*secret).is_some()) {
+            Some(secret) => view.token_grants_revision(secret).max(tables.restored),
+            None => tables.acl,
+        }
+    };
+    read_view(api, options, topics, revision_of).await
 }
 
 /// Returns whether a read of the token in the request path must be forwarded to the primary
