@@ -119,12 +119,12 @@ impl Catalog {
     }
 
     /// Returns the first line of the name or description of `token`, without its secret. Also hides
-    /// each UUID that is the secret of a stored token, or of a deleted one that a restore can revive.
+    /// each UUID that is the secret of a stored token, or of a removed one that a restore can revive.
     #[must_use]
     pub fn redact_token_text(&self, token: &AclToken, text: &str) -> String {
         let is_known = |secret: &str| {
             let secret = SecretHash::from_secret(secret);
-            self.acl.secrets.contains_key(&secret) || self.is_token_deleted(secret)
+            self.acl.secrets.contains_key(&secret) || self.revocations.cause(secret).is_some()
         };
         let text = UUID.replace_all(text, |found: &Captures<'_>| {
             let id = &found[0];

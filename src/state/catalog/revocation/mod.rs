@@ -73,7 +73,7 @@ impl RevocationRecords {
         dropped
     }
 
-    fn cause(&self, secret: SecretHash) -> Option<RemovalCause> {
+    pub(in crate::catalog) fn cause(&self, secret: SecretHash) -> Option<RemovalCause> {
         self.removals.get(&secret).map(|removal| removal.cause)
     }
 }
