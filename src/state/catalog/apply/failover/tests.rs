@@ -1,6 +1,12 @@
+use lictor_base::model::cluster::enrolment::{Digest, Machine};
+use lictor_base::model::name::ServiceName;
+use lictor_base::model::time::Now;
+
 use crate::catalog::Catalog;
 use crate::catalog::apply::failover::merge_after_restore;
 use crate::catalog::apply::maintenance::tests::check as check_from_scratch;
+use crate::catalog::failover::Grace;
+use crate::catalog::fixture::acl::numbered_uuid;
 use crate::catalog::fixture::restore::next_revision;
 
 /// Runs steps in a cluster in which `a1` serves and `b2` is its standby.
@@ -168,6 +174,33 @@ fn restore_keeps_newer_decisions() {
     check("down a1 => a1; up a1 => a1; save => a1; end a1/db; restore");
     check("up c3; down b2; save; up b2; down a1 => a1; restore => a1 c3; up b2 => a1");
     check_from_scratch("save; up a1; up b2; down a1 => a1; restore; up a1 => a1");
+}
+
+#[test]
+fn standby_waits_for_the_successor_of_a_removed_machine_after_a_restore() {
+    let mut backup = check("wait 1");
+    let name = ServiceName::new("db").unwrap();
+    let node = backup.instances_by_key(&name).next().unwrap().0.0.clone();
+    let key = Digest::of(b"key");
+    backup.pki.put_machine(Machine {
+        node: node.clone(),
+        node_id: String::new(),
+        key,
+        is_server: false,
+        services: Vec::new(),
+        join_token: None,
+        accessor: numbered_uuid(1),
+        enrolled: Now(0),
+    });
+    let mut live = check("up x1; remove a1");
+    live.pki.revoke_key(key, Now(0));
+    assert_eq!(backup.omit_removed_machines(&live), [node]);
+    let revision = next_revision(&backup);
+    merge_after_restore(&mut backup, revision, &live);
+    let record = backup.failovers.get("db").unwrap();
+    assert!(record.takeover.is_none() && record.replaced.is_empty(), "{record:?}");
+    assert!(matches!(record.grace, Some(Grace::Waiting { .. })), "{record:?}");
+    assert_eq!(backup.find_violations(), Vec::<String>::new());
 }
 
 #[test]

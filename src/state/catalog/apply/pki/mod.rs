@@ -8,8 +8,8 @@ use lictor_base::model::name::NodeName;
 use lictor_base::model::number::Revision;
 
 use crate::acl::stored::{AclToken, SecretHash};
-use crate::catalog::apply::{acl, apply, registration};
-use crate::catalog::command::{Command, Enrolment, JoinTokenRevoke, MachineRemove};
+use crate::catalog::apply::{acl, registration};
+use crate::catalog::command::{Enrolment, JoinTokenRevoke};
 use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::Catalog;
@@ -177,9 +177,9 @@ impl Catalog {
         });
         let removed: Vec<_> = removed.map(|machine| machine.node.clone()).collect();
         for node in &removed {
-            let command = Command::MachineRemove(MachineRemove { node: node.clone() });
-            // The revision of the restore follows that of the backup, which must stay the same.
-            apply(self, self.tables.applied, self.tables.clock, &command);
+            // Unlike the command, this must not decide a failover, because the backup lacks the node's
+            // successor. The restore gives a primary time to register.
+            remove_machine(self, self.tables.applied, node, &mut Changes::default());
         }
         removed
     }
