@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use lictor_base::model::check::Check;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::node::Node;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Catalog, View};
@@ -114,17 +115,22 @@ async fn list_checks_in_state(api: Api, call: SharedCall) -> Result<Response, Ap
     let state = call.required_path_suffix("Missing check state")?;
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::CHECK)?;
+    let status = Some(&*state).filter(|it| *it != ANY_STATE);
+    let topics = if status.is_some_and(|it| it != HealthStatus::Passing.as_str()) {
+        selection.topics_to_watch(Topic::FailingChecks)
+    } else {
+        [selection.topics_to_watch(Topic::Checks), vec![Topic::Services]].concat()
+    };
     let read_topics = BlockingQuery {
-        topics: [selection.topics_to_watch(Topic::Checks), vec![Topic::Services]].concat(),
+        topics,
         revision_of: |view: &View| {
             let tables = view.table_revisions();
             selection.revision_with_node_meta_filter(tables.checks.max(tables.services), view)
         },
         scope: TopicScope::partial_if(
-            state != ANY_STATE || selection.can_exclude_nodes() || filter.can_exclude_items(),
+            status.is_some() || selection.can_exclude_nodes() || filter.can_exclude_items(),
         ),
     };
-    let status = Some(&*state).filter(|it| *it != ANY_STATE);
     let is_selected =
         |check: &Check, node: &Node| call.can_see_check(check) && selection.matches(node);
     // A gateway reads the instances of these checks, so it must also learn that one has moved.

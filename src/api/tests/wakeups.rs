@@ -1,5 +1,8 @@
 //! Tests which writes end a blocking query, and that an unchanged response is not sent at once.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use axum::body::to_bytes;
@@ -77,6 +80,34 @@ async fn change_outside_the_response_does_not_wake_at_once() {
     check("/v1/health/checks/web", &[NODE_CHECK, WEB_1_PORT], PASSING).await;
     check("/v1/kv/a/?keys", &["PUT /v1/kv/a/b 2"], "PUT /v1/kv/a/c 1").await;
     check("/v1/kv/a/?keys&separator=/", &["PUT /v1/kv/a/d/f 1"], "PUT /v1/kv/a/c 1").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn watcher_of_critical_checks_sleeps_through_other_changes() {
+    struct WakeCount(AtomicUsize);
+
+    impl Wake for WakeCount {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    let server = test_api(false, Some(1));
+    for line in SETUP {
+        server.request(line).await;
+    }
+    let query = "GET /v1/health/state/critical";
+    let before = server.request(query).await;
+    let blocking =
+        format!("{query}?index={}", before.headers()["x-consul-index"].to_str().unwrap());
+    let mut waiting = Box::pin(server.request(&blocking));
+    let count = Arc::new(WakeCount(AtomicUsize::new(0)));
+    let waker = Waker::from(Arc::clone(&count));
+    assert!(waiting.poll_unpin(&mut Context::from_waker(&waker)).is_pending());
+    for (write, wakeups) in [(DATABASE, 0), (NODE_CHECK, 0), (WEB_1_PORT, 0), (PASSING, 1)] {
+        assert_eq!(server.request(write).await.status(), 200, "{write}");
+        assert_eq!(count.0.load(Ordering::Relaxed), wakeups, "{write}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -217,6 +217,12 @@ impl Check {
         let custom = self.definition.as_ref().map_or("", |definition| &definition.status);
         if custom.is_empty() { self.status.as_str() } else { custom }
     }
+
+    /// Returns whether the API reports any other status than `passing`.
+    #[must_use]
+    pub fn is_reported_as_failing(&self) -> bool {
+        self.status_str() != HealthStatus::Passing.as_str()
+    }
 }
 
 /// The `Interval`, `Timeout` and `ExposedPort` of a check. They are informational: the catalog

@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use lictor_base::model::check::Check;
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::name::{CheckId, NodeName, ServiceId, ServiceName};
 use lictor_base::model::node::Node;
 use lictor_base::model::number::{Priority, Revision};
@@ -101,11 +100,14 @@ impl Catalog {
         }
     }
 
-    /// Inserts or replaces a check. Its node, and its service if it has one, must exist.
-    pub(in crate::catalog) fn put_check(&mut self, check: &Arc<Check>, revision: Revision) {
-        let node = check.node.clone();
-        let Some(entry) = self.nodes.get_mut(&node) else { return };
-        let entry = Arc::make_mut(entry);
+    /// Inserts or replaces a check, and returns the replaced one. Its node, and its service if it has
+    /// one, must exist.
+    pub(in crate::catalog) fn put_check(
+        &mut self,
+        check: &Arc<Check>,
+        revision: Revision,
+    ) -> Option<Arc<Check>> {
+        let entry = Arc::make_mut(self.nodes.get_mut(&check.node)?);
         let before = entry.checks.insert(check.id.clone(), Arc::clone(check));
         entry.record_change(revision);
         self.reindex_check(before.as_deref(), Some(check));
@@ -115,13 +117,15 @@ impl Catalog {
         // If the check moved to another service, remove it from the old service's list.
         let service_id_of =
             |check: &Arc<Check>| check.service.as_ref().map(|service| service.id.clone());
-        if let Some(before) = before.filter(|before| service_id_of(before) != service_id_of(check))
+        if let Some(before) = &before
+            && service_id_of(before) != service_id_of(check)
         {
-            self.edit_list_containing_check(&before, edit, |checks| {
+            self.edit_list_containing_check(before, edit, |checks| {
                 remove_check_by_id(checks, &before.id);
             });
         }
         self.edit_list_containing_check(check, edit, |checks| upsert_check(checks, check));
+        before
     }
 
     pub(in crate::catalog) fn remove_check(
@@ -150,7 +154,7 @@ impl Catalog {
                 index.set(node.clone(), id.clone(), after.is_some_and(belongs));
             }
         };
-        update(&mut self.failing_checks, |it| it.status_str() != HealthStatus::Passing.as_str());
+        update(&mut self.failing_checks, Check::is_reported_as_failing);
         update(&mut self.runnable_checks, is_runnable);
         if let Some(name) = before.and_then(Check::session_name) {
             self.session_checks.remove((node.clone(), name.to_owned()), id.clone());

@@ -59,6 +59,7 @@ impl Catalog {
             Topic::Services | Topic::Checks | Topic::Discovery => {
                 self.nodes().take(limit + 1).map(node_rows).sum()
             }
+            Topic::FailingChecks => self.failing_checks.iter().take(limit + 1).count(),
             Topic::Node(name) => self.nodes.get(name).map_or(0, node_rows),
             Topic::Service(name) | Topic::Instances(name) => {
                 self.services.get(name).map_or(0, |it| it.instances.len())

@@ -232,6 +232,9 @@ pub enum Topic {
     Instances(ServiceName),
     /// Any node, service or check changed in more than a check's output.
     Discovery,
+    /// A check changed that is or was failing, or the service instance of such a check changed.
+    FailingChecks,
+    /// Any check was registered, deregistered or updated.
     Checks,
     Key(KvKey),
     /// A key with this prefix changed. `Changes` lists only the changed keys themselves; the

@@ -213,6 +213,9 @@ fn upsert_service(
     }
     changes.rows.insert(RowKey::Service(node.clone(), id.clone()));
     changes.topics.insert(Topic::Services);
+    if let Some(instance) = catalog.instance(node, &id) {
+        record_failing_checks(&instance.service_checks, changes);
+    }
     record_node_change(catalog, node, changes);
     record_service_changes(catalog, node, Some(&id), changes);
     copy_service_fields_to_checks(catalog, revision, node, &id, changes);
@@ -388,10 +391,11 @@ pub(super) fn store_check_without_invalidation(
     check: &Arc<Check>,
     changes: &mut Changes,
 ) {
-    catalog.put_check(check, revision);
+    let before = catalog.put_check(check, revision);
     catalog.tables.checks = revision;
     changes.rows.insert(RowKey::Check(check.node.clone(), check.id.clone()));
     changes.topics.insert(Topic::Checks);
+    record_failing_checks(before.iter().chain([check]), changes);
     record_node_change(catalog, &check.node, changes);
     record_services_affected_by_check(catalog, &check.node, check, changes);
 }
@@ -457,9 +461,20 @@ pub(super) fn remove_check(
     catalog.tables.checks = revision;
     changes.rows.insert(RowKey::Check(node.clone(), id.clone()));
     changes.topics.insert(Topic::Checks);
+    record_failing_checks([&check], changes);
     record_node_change(catalog, node, changes);
     record_services_affected_by_check(catalog, node, &check, changes);
     session::invalidate_sessions_using_check(catalog, revision, node, id, changes);
+}
+
+/// Wakes the watchers of failing checks if any of the `affected` checks is one of them.
+fn record_failing_checks<'a>(
+    affected: impl IntoIterator<Item = &'a Arc<Check>>,
+    changes: &mut Changes,
+) {
+    if affected.into_iter().any(|check| check.is_reported_as_failing()) {
+        changes.topics.insert(Topic::FailingChecks);
+    }
 }
 
 pub(super) fn record_node_change(catalog: &Catalog, node: &NodeName, changes: &mut Changes) {

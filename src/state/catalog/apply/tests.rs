@@ -326,6 +326,30 @@ fn tree_delete_publishes_one_topic() {
 }
 
 #[test]
+fn every_change_of_a_failing_check_or_its_instance_wakes_its_watchers() {
+    let watched = |catalog: &Catalog| -> Vec<_> {
+        let with_service = catalog.failing_checks().map(|(entry, check)| {
+            let service = check.service.as_ref().and_then(|it| entry.services.get(&it.id));
+            (check.clone(), service.map(|it| it.modify_revision))
+        });
+        with_service.collect()
+    };
+    let mut catalog = Catalog::default();
+    let mut rng = Rng::with_seed(1);
+    let mut wakeups = 0;
+    for revision in (2..10_000).map(Revision) {
+        let before = watched(&catalog);
+        let command = random_command(&mut rng);
+        let (_, changes) = apply(&mut catalog, revision, Now(revision.0), &command);
+        if before != watched(&catalog) && !changes.is_full_reset {
+            assert!(changes.topics.contains(&Topic::FailingChecks), "{command:?}");
+            wakeups += 1;
+        }
+    }
+    assert!(wakeups > 100, "only {wakeups} commands have changed a failing check");
+}
+
+#[test]
 fn unknown_command_is_a_no_op() {
     #[derive(serde::Serialize)]
     #[serde(tag = "op", rename_all = "snake_case")]
