@@ -253,8 +253,8 @@ impl Catalog {
     /// Deleting a linked policy or role raises it too, because that modifies the token or role that
     /// had the link.
     #[must_use]
-    pub fn token_grants_revision(&self, secret: SecretHash) -> Revision {
-        let Some(token) = self.acl_token_by_secret(secret) else { return Revision(0) };
+    pub fn token_grants_revision(&self, secret: SecretHash) -> Option<Revision> {
+        let token = self.acl_token_by_secret(secret)?;
         let roles = token.roles.iter().filter_map(|id| self.acl.roles.get(id));
         let mut last = token.modify_revision;
         let mut policies = token.policies.clone();
@@ -263,7 +263,7 @@ impl Catalog {
             policies.extend(role.policies.iter().cloned());
         }
         let policies = policies.iter().filter_map(|id| self.acl.policies.get(id));
-        policies.map(|policy| policy.modify_revision).max().unwrap_or_default().max(last)
+        Some(policies.map(|policy| policy.modify_revision).fold(last, Revision::max))
     }
 
     /// Collects a token's grants from its policies, roles, identities and legacy rules.

@@ -91,7 +91,7 @@ impl Catalog {
         let revision = match key {
             ExcerptKey::Service(name) => self.service_revision(name.folded()),
             ExcerptKey::Node(name) => self.node_revision(name.folded()),
-            ExcerptKey::Token(secret) => self.token_grants_revision(*secret),
+            ExcerptKey::Token(secret) => self.token_grants_revision(*secret).unwrap_or_default(),
         };
         revision.max(Revision(1))
     }

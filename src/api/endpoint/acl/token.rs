@@ -193,8 +193,8 @@ async fn read_token_view(
     let topics = vec![secret.map_or(Topic::Acl, Topic::Token)];
     let revision_of = |view: &View| {
         let tables = view.table_revisions();
-        match secret.filter(|secret| view.acl_token_by_secret(*secret).is_some()) {
-            Some(secret) => view.token_grants_revision(secret).max(tables.restored),
+        match secret.and_then(|secret| view.token_grants_revision(secret)) {
+            Some(revision) => revision.max(tables.restored),
             None => tables.acl,
         }
     };

@@ -47,6 +47,17 @@ fn token_that_only_a_restore_removed_returns() {
 }
 
 #[test]
+fn secret_stays_hidden_after_a_restore_has_removed_its_token() {
+    let secret = "20000000-0000-0000-0000-000000000002";
+    let mut live = recording_catalog(&[1]);
+    let older = live.clone();
+    assert_eq!(live.redact_token_text(&token(7), secret), secret);
+    create(&mut live, &AclToken::new(id(2), TokenSecret::new(secret)));
+    restore(&mut live, &older, OWN);
+    assert_eq!(live.redact_token_text(&token(7), secret), "<hidden>");
+}
+
+#[test]
 fn token_that_was_created_again_is_restored() {
     let mut live = recording_catalog(&[1]);
     delete(&mut live, 1);
