@@ -409,7 +409,7 @@ async fn read_events(stream: &mut BodyReader) -> Result<Vec<EngineEvent>, Engine
 }
 
 /// Delay between an event and the list request, so that one list covers a burst of events.
-const LIST_DELAY: Duration = Duration::from_millis(50);
+pub(super) const LIST_DELAY: Duration = Duration::from_millis(50);
 
 /// The services are also compared after each event and each reconnection.
 const FULL_COMPARISON_INTERVAL: Duration = Duration::from_secs(60);
@@ -422,7 +422,7 @@ const POLL_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause between polls as a multiple of the time that a list takes.
 const POLL_IDLE_FACTOR: u32 = 10;
 
-const INSPECTIONS_RUNNING_MAX: usize = 16;
+pub(super) const INSPECTIONS_RUNNING_MAX: usize = 16;
 
 /// Generous, because an engine that starts hundreds of containers answers slowly.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);

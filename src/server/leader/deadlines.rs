@@ -8,6 +8,7 @@ use lictor_cluster::gossip::pause_after_pass;
 use lictor_state::catalog::command::{FailoverAction, MaintenanceEnd};
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Command, View};
+use lictor_state::publish::ViewReader;
 use tokio::time::sleep;
 
 use crate::clock;
@@ -19,24 +20,31 @@ impl LeaderTask for Deadlines {
     const NAME: &'static str = "maintenance and failover deadlines";
 
     async fn run(&self, term: &LeaderTerm) {
-        let mut changed = term.reader.register_waiter(vec![Topic::Maintenance, Topic::Restore]);
-        loop {
-            let commands = plan_due_commands(&term.reader.load(), clock::now());
-            for command in commands {
-                term.propose(command).await;
-            }
-            let has_pending_work = has_pending_work(&term.reader.load());
-            // A pass visits all records, so many changes must share one.
-            let pause = pause_after_pass(count_records(&term.reader.load()));
-            if !pause.is_zero() {
-                sleep(pause).await;
-            }
-            tokio::select! {
-                biased;
-                () = changed.changed() => {}
-                // A step of the wall clock wakes no waiter.
-                () = sleep(POLL_INTERVAL), if has_pending_work => {}
-            }
+        propose_when_due(&term.reader, |command| term.propose(command)).await;
+    }
+}
+
+async fn propose_when_due<F: Future<Output = bool>>(
+    reader: &ViewReader,
+    propose: impl Fn(Command) -> F,
+) {
+    let mut changed = reader.register_waiter(vec![Topic::Maintenance, Topic::Restore]);
+    loop {
+        let commands = plan_due_commands(&reader.load(), clock::now());
+        for command in commands {
+            propose(command).await;
+        }
+        let has_pending_work = has_pending_work(&reader.load());
+        // A pass visits all records, so many changes must share one.
+        let pause = pause_after_pass(count_records(&reader.load()));
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        tokio::select! {
+            biased;
+            () = changed.changed() => {}
+            // A step of the wall clock wakes no waiter.
+            () = sleep(POLL_INTERVAL), if has_pending_work => {}
         }
     }
 }
@@ -72,3 +80,53 @@ fn count_records(view: &View) -> usize {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+
+    use lictor_base::model::number::Revision;
+    use lictor_state::catalog::Catalog;
+    use lictor_state::catalog::apply::apply;
+    use lictor_state::publish::view_channel;
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn many_changes_share_a_pass() {
+        let (publisher, reader) = view_channel();
+        let mut catalog = Catalog::default();
+        let mut start_maintenance = |number: u64, duration: Option<Duration>| {
+            let node = format!("n{number}");
+            let register =
+                json!({"op": "register", "node": node, "machine": {"address": "10.0.0.1"}});
+            let start = json!({"op": "maintenance_start", "target": {"node": node}, "reason": "", "duration": duration});
+            for command in [register, start] {
+                let command = serde_json::from_value(command).unwrap();
+                let (_, changes) = apply(&mut catalog, Revision(number), Now(0), &command);
+                publisher.publish_changes(View::new(catalog.clone()), &changes);
+            }
+        };
+        // No proposal takes effect, so every pass proposes to end this maintenance once.
+        start_maintenance(1, Some(Duration::from_secs(1)));
+        (2..=1_000).for_each(|number| start_maintenance(number, None));
+        let passes = Cell::new(0);
+        let count_pass = |_| {
+            passes.update(|it| it + 1);
+            ready(true)
+        };
+        let changes = async {
+            for number in 1_001..=1_200 {
+                start_maintenance(number, None);
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            () = propose_when_due(&reader, count_pass) => unreachable!(),
+            () = changes => {}
+        }
+        assert!((2..=10).contains(&passes.get()), "{passes:?}");
+    }
+}
