@@ -123,6 +123,13 @@ class Run(unittest.TestCase):
         self.assertEqual(list_parts(whole, "passed"), parts)
         self.assertEqual(resumed.splitlines()[-1], whole.splitlines()[-1])
 
+    def test_release_check_records_the_given_parts(self):
+        parts = {name for group in self.groups.values() for name in group}
+        given = {"seeds-2", "slow"}
+        self.assertIn("there is no part 'seeds'", self.run_script(".ci/run release seeds", 2))
+        self.assertEqual(list_parts(self.run_script(".ci/run release seeds-2 slow"), "passed"), given)
+        self.assertEqual(list_parts(self.run_script(".ci/run release"), "passed"), parts - given)
+
     def test_release_check_refuses_uncommitted_changes(self):
         (self.checkout / "new").touch()
         self.assertIn("commit or undo the changes", self.run_script(".ci/run release", 2))
