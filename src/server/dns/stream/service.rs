@@ -85,7 +85,7 @@ impl DnsStreamService {
     ) -> PendingReply {
         let incoming = IncomingQuery { bytes, transport, source };
         let snapshot = self.handler.responder.snapshot();
-        let mut reply = Vec::new();
+        let mut reply = Vec::with_capacity(USUAL_REPLY_BYTES);
         let WorkerState { worker, metrics_by_transport } = &mut *self.state.lock();
         let metrics = metrics_by_transport
             .entry(transport)
@@ -106,3 +106,6 @@ impl DnsStreamService {
         }
     }
 }
+
+/// Most replies fit into a buffer of this size, which then need not grow record by record.
+const USUAL_REPLY_BYTES: usize = 512;
