@@ -138,7 +138,7 @@ mod scripts {
         updates_at_a_wrong_clock wiped_server write_at_a_failed_disk
         leader_stops_under_relayed_writes missed_key_rotation pruned_nodes
         renamed_after_a_crash renamed_server rolled_back_before_joining rolled_back_behind_the_log
-        rolled_back_follower
+        rolled_back_follower standby_returns_during_the_wait
         backups_of_different_times cloned_agent cloned_server cut_off_read_replica import_over_narrow_link
         large_packets_lost own_call_from_a_former_address rehearsal_before_a_reboot
     }

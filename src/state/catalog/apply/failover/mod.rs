@@ -240,9 +240,9 @@ pub(super) fn store(
     );
 }
 
-/// The level of a review within a command, which must have the same result on every server. The review
+/// The level of a review within a command, which must have the same result in every release. The review
 /// that follows each command applies the level of its log entry.
-const PRELIMINARY_REVIEW_LEVEL: CommandLevel = CommandLevel::FLOOR;
+const PRELIMINARY_REVIEW_LEVEL: CommandLevel = CommandLevel(0);
 
 #[cfg(test)]
 mod tests;

@@ -100,6 +100,9 @@ impl<'a> ServiceReview<'a> {
         if failed.is_empty() {
             return self.continue_with(best, successors, drained);
         }
+        if !replay::keeps_displaced_standbys(self.level) {
+            self.displace_worse_standbys(best, &successors);
+        }
         let primary = failed.values().filter(|it| !it.failback.0).map(|it| it.priority).min();
         if matches!(self.record.grace, Some(Grace::Departed { .. })) {
             if failed.keys().all(|key| self.find(key).is_none()) {
@@ -163,6 +166,20 @@ impl<'a> ServiceReview<'a> {
             .iter()
             .filter(|(key, it)| is_promotion && best <= it.priority && self.find(key).is_none());
         displaced.map(|(key, it)| (key.clone(), *it)).collect()
+    }
+
+    /// Records that a better standby has begun to serve during the wait for a primary. The others
+    /// must then wait too. They could otherwise replace that standby without a hold.
+    fn displace_worse_standbys(&mut self, best: Priority, successors: &ServingSet) {
+        let serving = &mut self.record.serving;
+        if serving.values().all(|it| it.priority <= best) {
+            return;
+        }
+        serving.retain(|_, it| it.priority < best);
+        serving.extend(successors.clone());
+        if let Some(Grace::Departed { priority, .. }) = &mut self.record.grace {
+            *priority = best;
+        }
     }
 
     /// A drained primary does not count, because it has failed only if its deadline has passed.

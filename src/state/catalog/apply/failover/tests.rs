@@ -102,6 +102,16 @@ fn standby_that_serves_keeps_serving_while_a_drained_primary_gets_time_to_return
 }
 
 #[test]
+fn standby_that_a_better_one_displaces_during_the_wait_must_wait_too() {
+    let check_drained = |rest| check(&format!("up c3; start a1 => a1; start b2 => a1 b2; {rest}"));
+    check_drained(
+        "boot a1 => a1 b2; remove a1 => b2; end b2 => c3; down b2 => c3; wait 30 => b2; up b2 => b2",
+    );
+    check_drained("boot a1 => a1 b2; remove a1 => b2; up x2 => b2 c3; wait 30 => b2");
+    check_drained("leave a1 => b2; end b2 => c3; remove b2 => c3; take-over; up b2 => b2");
+}
+
+#[test]
 fn standby_serves_while_a_drained_primary_starts() {
     let check_start = |rest| check(&format!("start a1 => a1; starting a1 => a1; end a1; {rest}"));
     check_start("wait 27; up a1; down a1 => a1");

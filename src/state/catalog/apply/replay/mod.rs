@@ -8,6 +8,7 @@
 //! |---|---|
 //! | any below [`CommandLevel::FAILOVER_RECORDS`], while no failover record exists | a hold is a maintenance record (`failover.rs`) |
 //! | any below [`CommandLevel::FAILOVER_RECORDS`] | a standby that serves leaves DNS while a failed primary gets time to return |
+//! | any below [`CommandLevel::FAILOVER_RECORDS`] | a standby still counts as serving after a better one has returned during that time |
 //! | a restore without `keeps_check_history` or `keeps_check_settings` | the checks lose those fields |
 //! | the op [`SKIPPED_OP`] | none |
 //!
@@ -35,6 +36,11 @@ pub(super) fn serving_standby_must_wait<'a>(
     mut failed: impl Iterator<Item = &'a Instance>,
 ) -> bool {
     level < CommandLevel::FAILOVER_RECORDS && failed.all(|it| it.grace_end().is_none())
+}
+
+/// Returns whether an entry of this level leaves the serving instances unchanged during a wait.
+pub(super) fn keeps_displaced_standbys(level: CommandLevel) -> bool {
+    level < CommandLevel::FAILOVER_RECORDS
 }
 
 /// Returns `check` without the fields that the servers could not store at the time of `restore`.

@@ -68,6 +68,13 @@ fn serving_standby_waits_for_a_drained_primary_only_below_the_current_level() {
 }
 
 #[test]
+fn displaced_standby_keeps_its_place_only_below_the_current_level() {
+    check(
+        "up a1; up b2; up c3; migrate; start a1 => a1; start b2 => a1 b2; leave a1 => b2; end b2",
+    );
+}
+
+#[test]
 fn commands_prefer_the_current_level_once_a_failover_record_exists() {
     let command = Command::from(FailoverAction::MarkUnconfirmed);
     assert_eq!(command.preferred_level(&check("up a1")), CommandLevel::FLOOR);
