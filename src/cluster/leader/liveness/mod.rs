@@ -206,7 +206,7 @@ impl LivenessJudge {
             nodes.into_iter().partition(|it| it.is_undisputed() && !standbys.contains(&it.name));
         // With its gossip port blocked, the leader learns of a dead agent only by probing it.
         let clients = || previous.values().filter(|it| it.node.is_passing_client());
-        let is_blocked = clients().any(|it| it.node.is_accused() && it.called_at.is_some())
+        let is_blocked = clients().any(|it| it.has_failed_ping() && it.called_at.is_some())
             && clients().all(|it| it.last_ping != Some(PingOutcome::Answered));
         let witness_count = match self.silence.duration(now) {
             None => 0,

@@ -104,6 +104,17 @@ fn only_the_pings_that_verdicts_need_use_all_sockets() {
 }
 
 #[test]
+fn leader_with_a_blocked_gossip_port_probes_all_agents_before_any_accusation() {
+    for (blocked, probed) in [(1, 1 + WITNESSES), (20, 20)] {
+        let mut site = Site::new(20);
+        site.agents[0].node.opinion = GossipOpinion::Suspect;
+        site.agents[..blocked].iter_mut().for_each(|it| it.ping = PingOutcome::Unanswered);
+        site.run(500);
+        assert_eq!(site.judge.inquiries.len(), probed);
+    }
+}
+
+#[test]
 fn healthy_cluster_is_not_probed() {
     let LivenessPlan { pings, callers, next_poll, .. } = Site::new(5).plan;
     assert_eq!((pings.len(), callers.len(), next_poll), (0, 0, None));
