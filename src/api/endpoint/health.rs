@@ -2,7 +2,6 @@
 
 use axum::response::Response;
 use lictor_base::model::check::Check;
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::node::Node;
 use lictor_state::catalog::reply::Topic;
 use lictor_state::catalog::{Catalog, View};
@@ -116,10 +115,9 @@ async fn list_checks_in_state(api: Api, call: SharedCall) -> Result<Response, Ap
     let selection = NodeSelection::new(&call);
     let filter = call.parse_filter(FilterSchema::CHECK)?;
     let status = Some(&*state).filter(|it| *it != ANY_STATE);
-    let topics = if status.is_some_and(|it| it != HealthStatus::Passing.as_str()) {
-        selection.topics_to_watch(Topic::FailingChecks)
-    } else {
-        [selection.topics_to_watch(Topic::Checks), vec![Topic::Services]].concat()
+    let topics = match Topic::for_check_status(status) {
+        Topic::Checks => [selection.topics_to_watch(Topic::Checks), vec![Topic::Services]].concat(),
+        narrower => selection.topics_to_watch(narrower),
     };
     let read_topics = BlockingQuery {
         topics,

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use lictor_base::model::check::Check;
 use lictor_base::model::cluster::autopilot::AutopilotConfig;
-use lictor_base::model::health::HealthStatus;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::name::{CheckId, KvKey, NodeName, ServiceId, ServiceName};
 use lictor_base::model::number::Revision;
@@ -167,7 +166,7 @@ impl Catalog {
     ) -> Box<dyn Iterator<Item = (&'a Arc<NodeEntry>, &'a Arc<Check>)> + 'a> {
         let has_status =
             move |(_, check): &(_, &Arc<Check>)| status.is_none_or(|it| it == check.status_str());
-        if status.is_none_or(|it| it == HealthStatus::Passing.as_str()) {
+        if Topic::for_check_status(status) == Topic::Checks {
             let all =
                 self.nodes().flat_map(|entry| entry.checks.values().map(move |it| (entry, it)));
             return Box::new(all.filter(has_status));
@@ -390,6 +389,7 @@ const ID_LOWER_BOUND: &str = "\0";
 
 #[cfg(test)]
 mod tests {
+    use lictor_base::model::health::HealthStatus;
     use lictor_base::model::time::Now;
 
     use super::*;

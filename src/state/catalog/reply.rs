@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 use lictor_base::model::cluster::enrolment::EnrolmentError;
+use lictor_base::model::health::HealthStatus;
 use lictor_base::model::kv::KvPair;
 use lictor_base::model::limits::{COORDINATE_SEGMENTS_MAX, MAINTENANCE_RECORDS_MAX};
 use lictor_base::model::maintenance::MaintenanceTarget;
@@ -266,6 +267,15 @@ pub enum Topic {
     Pki,
     /// A maintenance that the cluster stores has started, changed or ended.
     Maintenance,
+}
+
+impl Topic {
+    /// Returns the narrowest topic that covers the checks with `status`, or else all checks.
+    #[must_use]
+    pub fn for_check_status(status: Option<&str>) -> Self {
+        let is_failing = status.is_some_and(|it| it != HealthStatus::Passing.as_str());
+        if is_failing { Self::FailingChecks } else { Self::Checks }
+    }
 }
 
 /// What a command changed: the rows to write to disk, the blocking queries to wake, and the events

@@ -15,7 +15,7 @@ use crate::catalog::command::{
 };
 use crate::catalog::reply::{Changes, Rejection, Reply, Topic};
 use crate::catalog::row::RowKey;
-use crate::catalog::state::{Catalog, NodeEntry};
+use crate::catalog::state::{Catalog, Instance, NodeEntry};
 
 /// Atomically creates or updates a node, a service and checks.
 pub(super) fn register(
@@ -213,12 +213,12 @@ fn upsert_service(
     }
     changes.rows.insert(RowKey::Service(node.clone(), id.clone()));
     changes.topics.insert(Topic::Services);
-    if let Some(instance) = catalog.instance(node, &id) {
-        record_failing_checks(&instance.service_checks, changes);
-    }
     record_node_change(catalog, node, changes);
     record_service_changes(catalog, node, Some(&id), changes);
-    copy_service_fields_to_checks(catalog, revision, node, &id, changes);
+    if let Some(instance) = catalog.instance(node, &id).cloned() {
+        record_failing_checks(&instance.service_checks, changes);
+        copy_service_fields_to_checks(catalog, revision, &instance, changes);
+    }
     if has_moved {
         finish_move(catalog, revision, node, &id, changes);
     }
@@ -244,17 +244,14 @@ fn current_service_name(catalog: &Catalog, node: &NodeName, id: &ServiceId) -> O
     Some(catalog.nodes.get(node)?.services.get(id)?.name.clone())
 }
 
-/// Each check stores the name and tags of its service. Updates them in all checks of the service
-/// instance `id`.
+/// Each check stores the name and tags of its service. Updates them in all checks of `instance`.
 fn copy_service_fields_to_checks(
     catalog: &mut Catalog,
     revision: Revision,
-    node: &NodeName,
-    id: &ServiceId,
+    instance: &Instance,
     changes: &mut Changes,
 ) {
-    let Some(instance) = catalog.instance(node, id).cloned() else { return };
-    let Service { name, tags, .. } = &*instance.service;
+    let Service { id, name, tags, .. } = &*instance.service;
     let checked = CheckedService { id: id.clone(), name: name.clone(), tags: tags.clone() };
     for check in &instance.service_checks {
         if check.service.as_ref().is_some_and(|before| *before != checked) {
