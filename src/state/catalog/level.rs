@@ -52,7 +52,9 @@ impl Command {
     #[must_use]
     pub fn preferred_level(&self, catalog: &Catalog) -> CommandLevel {
         let mut services = self.registrations().filter_map(|it| it.service.as_ref());
-        let can_cause_failover = self.can_change_services() && !catalog.failovers.is_empty();
+        let has_records = !catalog.failovers.is_empty()
+            || matches!(self, Self::Restore(restore) if restore.has_failovers);
+        let can_cause_failover = self.can_change_services() && has_records;
         if can_cause_failover || services.any(|service| !service.failback.0) {
             self.required_level().max(CommandLevel::FAILOVER_RECORDS)
         } else {

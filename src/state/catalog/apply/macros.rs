@@ -2,10 +2,10 @@
 //! the list of commands in `apply/mod.rs`.
 
 macro_rules! commands {
-    (|$it:ident| $(
+    (|$it:ident, $level:ident| $(
         $(#[$doc:meta])*
         $name:ident($payload:ty) {
-            handler: $module:ident::$handler:ident($argument:expr),
+            handler: $module:ident::$handler:ident($($argument:expr),+),
             metrics: $metrics:expr,
             description: $description:expr,
         }
@@ -24,9 +24,15 @@ macro_rules! commands {
 
         #[allow(unused_variables, reason = "most metrics and descriptions do not depend on the payload")]
         impl Command {
-            fn execute(&self, catalog: &mut Catalog, revision: Revision, changes: &mut Changes) -> Reply {
+            fn execute(
+                &self,
+                catalog: &mut Catalog,
+                revision: Revision,
+                $level: CommandLevel,
+                changes: &mut Changes,
+            ) -> Reply {
                 match self {
-                    $(Self::$name($it) => $module::$handler(catalog, revision, $argument, changes),)+
+                    $(Self::$name($it) => $module::$handler(catalog, revision, $($argument,)+ changes),)+
                     Self::Unknown => Reply::Done(revision),
                 }
             }

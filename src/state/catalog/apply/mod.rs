@@ -92,7 +92,7 @@ pub fn apply_at_level(
     level: CommandLevel,
 ) -> (Reply, Changes) {
     let before = DnsTables::from_catalog(catalog);
-    let (reply, mut changes) = apply_own_effects(catalog, revision, now, command);
+    let (reply, mut changes) = apply_own_effects(catalog, revision, now, command, level);
     // In the same step as the command, so that no `View` has an instance without its maintenance.
     maintenance::update_checks_of_changed_rows(catalog, revision, Some(command), &mut changes);
     failover::review_changed_services(catalog, revision, level, &mut changes);
@@ -113,17 +113,18 @@ pub(super) fn apply_own_effects(
     revision: Revision,
     now: Now,
     command: &Command,
+    level: CommandLevel,
 ) -> (Reply, Changes) {
     let mut changes = Changes::default();
     catalog.tables.clock = now;
     session::remove_expired_lock_delays(catalog, &mut changes);
-    (command.execute(catalog, revision, &mut changes), changes)
+    (command.execute(catalog, revision, level, &mut changes), changes)
 }
 
 // Each entry defines a command's handler, its metrics, and the description that `operator recover`
 // prints.
 commands! {
-    |it|
+    |it, level|
     /// Creates or updates a node, one of its services and any number of its checks.
     Register(Box<Registration>) {
         handler: registration::register(it),
@@ -227,7 +228,7 @@ commands! {
     /// Replaces the entire catalog with the backup whose chunks were uploaded by earlier
     /// `StagePart` commands.
     Restore(CommitRestore) {
-        handler: restore::restore(it),
+        handler: restore::restore(it, level),
         metrics: fsm_metric_names("consul.raft.fsm.restore", ""),
         description: "restore a snapshot",
     }
@@ -380,7 +381,7 @@ commands! {
         description: format!("end maintenance of {}", it.target),
     }
     Failover(FailoverUpdate) {
-        handler: failover::update(it),
+        handler: failover::update(it, level),
         metrics: None,
         description: "update a failover record",
     }

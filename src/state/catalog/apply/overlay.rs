@@ -18,7 +18,7 @@ use crate::catalog::command::{Deregistration, DeregistrationTarget};
 use crate::catalog::edit::{put_instance, remove_instance};
 use crate::catalog::reply::{Changes, Topic};
 use crate::catalog::state::{ServiceEntry, ServiceIndex};
-use crate::catalog::{Catalog, Command, Instance, View};
+use crate::catalog::{Catalog, Command, CommandLevel, Instance, View};
 
 /// What a client agent knew when it lost contact with the servers.
 #[derive(Debug)]
@@ -79,7 +79,9 @@ pub fn overlay_own_commands(view: &mut View, own_node: &NodeName, commands: &[Co
     let mut changes = Changes::default();
     for command in commands {
         if view.has_entire_catalog() || !may_bypass_cluster_maintenance(&before, command) {
-            changes.merge(apply_own_effects(&mut after, revision, now, command).1);
+            let (_, effects) =
+                apply_own_effects(&mut after, revision, now, command, CommandLevel::CURRENT);
+            changes.merge(effects);
         }
     }
     maintenance::update_checks_of_changed_rows(&mut after, revision, None, &mut changes);

@@ -10,7 +10,7 @@ use crate::catalog::apply::apply_own_effects;
 use crate::catalog::command::{KvDelete, KvSet};
 use crate::catalog::operation::TxnOperation;
 use crate::catalog::reply::Changes;
-use crate::catalog::{Catalog, Command};
+use crate::catalog::{Catalog, Command, CommandLevel};
 
 /// The part of the state that authorization reads and a command may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +82,8 @@ pub(super) fn apply_to_copy(catalog: &Catalog, command: &Command) -> (Catalog, C
     let mut copy = catalog.clone();
     let tables = catalog.table_revisions();
     let revision = Revision(tables.applied.0.saturating_add(1));
-    let (_, changes) = apply_own_effects(&mut copy, revision, tables.clock, command);
+    let (_, changes) =
+        apply_own_effects(&mut copy, revision, tables.clock, command, CommandLevel::CURRENT);
     copy.tables.applied = revision;
     (copy, changes)
 }

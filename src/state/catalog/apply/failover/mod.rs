@@ -81,6 +81,7 @@ pub(super) fn update(
     catalog: &mut Catalog,
     revision: Revision,
     FailoverUpdate { action }: &FailoverUpdate,
+    level: CommandLevel,
     changes: &mut Changes,
 ) -> Reply {
     replay::migrate_failovers(catalog, revision, changes);
@@ -88,7 +89,7 @@ pub(super) fn update(
     let names: Vec<ServiceName> = match action {
         FailoverAction::Migrate => Vec::new(),
         FailoverAction::MarkUnconfirmed => catalog.failovers.keys().cloned().collect(),
-        FailoverAction::Leave(node) => return leave(catalog, revision, node, changes),
+        FailoverAction::Leave(node) => return leave(catalog, revision, node, level, changes),
         FailoverAction::TakeOver(name, _)
         | FailoverAction::Review(name)
         | FailoverAction::Confirm(name) => vec![name.clone()],
@@ -122,6 +123,7 @@ fn leave(
     catalog: &mut Catalog,
     revision: Revision,
     node: &NodeName,
+    level: CommandLevel,
     changes: &mut Changes,
 ) -> Reply {
     let services = catalog.nodes.get(node).into_iter().flat_map(|entry| entry.services.values());
@@ -132,7 +134,7 @@ fn leave(
         let Some(mut record) = load(catalog, name) else { continue };
         record.await_return(node, catalog.tables.clock);
         // Review before storing, so that no standby gets a check if another primary still serves.
-        let record = review::review_service(catalog, name, record, PRELIMINARY_REVIEW_LEVEL);
+        let record = review::review_service(catalog, name, record, level);
         store(catalog, revision, name, record, changes);
     }
     reply
@@ -171,7 +173,12 @@ pub(super) fn release(
 }
 
 /// Gives a restored catalog the newer decisions of the `live` one, and marks all as unconfirmed.
-pub(super) fn merge_after_restore(catalog: &mut Catalog, revision: Revision, live: &Catalog) {
+pub(super) fn merge_after_restore(
+    catalog: &mut Catalog,
+    revision: Revision,
+    live: &Catalog,
+    level: CommandLevel,
+) {
     // A restore replaces every row anyway.
     let changes = &mut Changes::default();
     replay::migrate_failovers(catalog, revision, changes);
@@ -198,7 +205,7 @@ pub(super) fn merge_after_restore(catalog: &mut Catalog, revision: Revision, liv
         store(catalog, revision, name, Some(record), changes);
     }
     let names = list_changed_services(catalog, changes);
-    review_services(catalog, revision, &names, PRELIMINARY_REVIEW_LEVEL, changes);
+    review_services(catalog, revision, &names, level, changes);
 }
 
 /// A record is valid only with its priorities, because an old primary is rebuilt as a standby.
@@ -239,10 +246,6 @@ pub(super) fn store(
         changes,
     );
 }
-
-/// The level of a review within a command, which must have the same result in every release. The review
-/// that follows each command applies the level of its log entry.
-const PRELIMINARY_REVIEW_LEVEL: CommandLevel = CommandLevel(0);
 
 #[cfg(test)]
 mod tests;

@@ -105,7 +105,7 @@ impl<'a> ServiceReview<'a> {
         }
         let primary = failed.values().filter(|it| !it.failback.0).map(|it| it.priority).min();
         if matches!(self.record.grace, Some(Grace::Departed { .. })) {
-            if failed.keys().all(|key| self.find(key).is_none()) {
+            if self.is_still_away(&failed) {
                 return;
             }
             // The agent has returned, and its process may still be starting.
@@ -179,6 +179,17 @@ impl<'a> ServiceReview<'a> {
         serving.extend(successors.clone());
         if let Some(Grace::Departed { priority, .. }) = &mut self.record.grace {
             *priority = best;
+        }
+    }
+
+    /// Returns whether the wait for an agent that has left continues. The failure of another instance
+    /// must not restart it.
+    fn is_still_away(&self, failed: &ServingSet) -> bool {
+        let is_unregistered = |key| self.find(key).is_none();
+        if replay::takes_any_failure_for_a_return(self.level) {
+            failed.keys().all(is_unregistered)
+        } else {
+            failed.keys().any(is_unregistered)
         }
     }
 

@@ -2,12 +2,12 @@ use lictor_base::model::cluster::enrolment::{Digest, Machine};
 use lictor_base::model::name::ServiceName;
 use lictor_base::model::time::Now;
 
-use crate::catalog::Catalog;
 use crate::catalog::apply::failover::merge_after_restore;
 use crate::catalog::apply::maintenance::tests::check as check_from_scratch;
 use crate::catalog::failover::Grace;
 use crate::catalog::fixture::acl::numbered_uuid;
 use crate::catalog::fixture::restore::next_revision;
+use crate::catalog::{Catalog, CommandLevel};
 
 /// Runs steps in a cluster in which `a1` serves and `b2` is its standby.
 #[track_caller]
@@ -149,6 +149,20 @@ fn only_the_leader_ends_the_wait_for_a_primary_that_has_left() {
 }
 
 #[test]
+fn failure_of_a_standby_does_not_restart_the_wait_for_a_primary_that_has_left() {
+    let check_wait = |rest| check(&format!("up c3; start a1 => a1; leave a1 => c3; {rest}"));
+    check_wait("down b2 => c3; take-over => b2; up b2 => b2");
+    check_wait("down b2 => c3; up d4 => c3 d4; leave d4 => c3; take-over => b2; up b2 => b2");
+}
+
+#[test]
+fn standby_that_serves_keeps_serving_after_a_restore_during_the_wait() {
+    check(
+        "up c3; start a1 => a1; leave a1 => c3; save => c3; restore => c3; wait 28 => c3; wait 2",
+    );
+}
+
+#[test]
 fn primary_that_has_left_can_enter_maintenance() {
     check("leave a1 => b2; start-departed a1/db => b2; up a1 => a1; end a1/db");
     check("leave a1 => b2; start a1/db => b2; up a1");
@@ -206,7 +220,7 @@ fn standby_waits_for_the_successor_of_a_removed_machine_after_a_restore() {
     live.pki.revoke_key(key, Now(0));
     assert_eq!(backup.omit_removed_machines(&live), [node]);
     let revision = next_revision(&backup);
-    merge_after_restore(&mut backup, revision, &live);
+    merge_after_restore(&mut backup, revision, &live, CommandLevel::CURRENT);
     let record = backup.failovers.get("db").unwrap();
     assert!(record.takeover.is_none() && record.replaced.is_empty(), "{record:?}");
     assert!(matches!(record.grace, Some(Grace::Waiting { .. })), "{record:?}");
@@ -218,7 +232,7 @@ fn later_release_in_another_cluster_does_not_end_a_hold() {
     let live = check("down a1 => a1");
     let has_hold_after_restore = |mut backup: Catalog| {
         let revision = next_revision(&backup);
-        merge_after_restore(&mut backup, revision, &live);
+        merge_after_restore(&mut backup, revision, &live, CommandLevel::CURRENT);
         !backup.failovers.get("db").unwrap().replaced.is_empty()
     };
     let mut backup = check("down a1 => a1; up a1 => a1; end a1/db");

@@ -9,6 +9,7 @@
 //! | any below [`CommandLevel::FAILOVER_RECORDS`], while no failover record exists | a hold is a maintenance record (`failover.rs`) |
 //! | any below [`CommandLevel::FAILOVER_RECORDS`] | a standby that serves leaves DNS while a failed primary gets time to return |
 //! | any below [`CommandLevel::FAILOVER_RECORDS`] | a standby still counts as serving after a better one has returned during that time |
+//! | any below [`CommandLevel::FAILOVER_RECORDS`] | a failed check of a standby restarts the wait for a primary whose agent has left |
 //! | a restore without `keeps_check_history` or `keeps_check_settings` | the checks lose those fields |
 //! | the op [`SKIPPED_OP`] | none |
 //!
@@ -40,6 +41,12 @@ pub(super) fn serving_standby_must_wait<'a>(
 
 /// Returns whether an entry of this level leaves the serving instances unchanged during a wait.
 pub(super) fn keeps_displaced_standbys(level: CommandLevel) -> bool {
+    level < CommandLevel::FAILOVER_RECORDS
+}
+
+/// Returns whether an entry of this level takes the failure of any registered instance for the return
+/// of the agent that has left.
+pub(super) fn takes_any_failure_for_a_return(level: CommandLevel) -> bool {
     level < CommandLevel::FAILOVER_RECORDS
 }
 

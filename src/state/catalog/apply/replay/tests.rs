@@ -1,5 +1,5 @@
 use crate::catalog::apply::maintenance::tests::check_at_level;
-use crate::catalog::command::FailoverAction;
+use crate::catalog::command::{FailoverAction, RestoreSettings};
 use crate::catalog::{Catalog, Command, CommandLevel};
 
 /// Runs steps as log entries of the previous release.
@@ -75,8 +75,23 @@ fn displaced_standby_keeps_its_place_only_below_the_current_level() {
 }
 
 #[test]
+fn failure_of_a_standby_restarts_the_wait_only_below_the_current_level() {
+    check(
+        "up a1; up b2; up c3; migrate; start a1 => a1; leave a1 => c3; down b2 => b2 c3; \
+         take-over => b2 c3",
+    );
+}
+
+#[test]
 fn commands_prefer_the_current_level_once_a_failover_record_exists() {
     let command = Command::from(FailoverAction::MarkUnconfirmed);
     assert_eq!(command.preferred_level(&check("up a1")), CommandLevel::FLOOR);
     assert_eq!(command.preferred_level(&check("up a1; migrate")), CommandLevel::FAILOVER_RECORDS);
+}
+
+#[test]
+fn restore_of_failover_records_prefers_the_current_level_in_an_empty_cluster() {
+    let commands = check("up a1; migrate").plan_restore("r", RestoreSettings::default()).unwrap();
+    let level = commands.last().unwrap().preferred_level(&Catalog::default());
+    assert_eq!(level, CommandLevel::FAILOVER_RECORDS);
 }

@@ -13,13 +13,13 @@ use lictor_base::model::check::Check;
 use lictor_base::model::limits::RESTORE_CHUNK_BYTES;
 use lictor_base::model::number::Revision;
 
-use crate::catalog::Command;
 use crate::catalog::apply::{failover, pki, replay, zones};
 use crate::catalog::backup::{BackupDecoder, BackupEncoder};
 use crate::catalog::command::{AbortRestore, CommitRestore, RestoreSettings, StageRestorePart};
 use crate::catalog::reply::{Changes, Rejection, Reply};
 use crate::catalog::row::RowKey;
 use crate::catalog::state::{Catalog, StagedRestore, TableRevisions};
+use crate::catalog::{Command, CommandLevel};
 
 /// Buffers one chunk of the backup that is being restored. Chunk 0 starts a new restore and
 /// discards the chunks of any earlier one.
@@ -49,6 +49,7 @@ pub(super) fn restore(
     catalog: &mut Catalog,
     revision: Revision,
     restore: &CommitRestore,
+    level: CommandLevel,
     changes: &mut Changes,
 ) -> Reply {
     let is_complete = |staged: &&Arc<StagedRestore>| {
@@ -112,7 +113,7 @@ pub(super) fn restore(
     };
     zones::advance_zone_serials_after_restore(catalog, &live.zones);
     if restore.has_failovers || !live.failovers.is_empty() {
-        failover::merge_after_restore(catalog, revision, &live);
+        failover::merge_after_restore(catalog, revision, &live, level);
     }
     // Drop the backup's tombstones. With `tombstones_reaped` set above, every missing key already
     // counts as deleted at the revision of the restore.
