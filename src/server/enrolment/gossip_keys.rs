@@ -21,7 +21,7 @@ use lictor_cluster::rpc::{ServerTrust, TcpDialer};
 use lictor_config::read_credentials;
 use lictor_state::cluster::{Proposer, RaftPeer, ReadConsistency};
 use serde::{Deserialize, Serialize};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::MachineRejection;
@@ -85,9 +85,12 @@ impl GossipKeyFetcher {
     async fn fetch_after_absence(&self) {
         let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         let mut is_confirmed = false;
+        let mut started = Instant::now();
         loop {
-            // The first delay lets an agent with the right key join without a request.
-            sleep(backoff.next_delay().mul_f64(1.0 + new_rng().f64() / 2.0)).await;
+            // The first delay lets an agent with the right key join without a request. A request to
+            // outdated addresses takes long to fail, and that time counts toward the next delay.
+            sleep_until(started + backoff.next_delay().mul_f64(1.0 + new_rng().f64() / 2.0)).await;
+            started = Instant::now();
             let own = self.lan_pool.keys();
             // An agent that has missed only the removal of a key can join, but still accepts it.
             let may_have_removed_key = own.len() > 1 && !is_confirmed;
