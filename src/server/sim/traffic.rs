@@ -9,8 +9,8 @@ use crate::sim::network::{LinkCapacity, SimNetwork};
 /// The traffic to which a cluster must return, derived from that before its first fault.
 pub(super) struct TrafficAtRest {
     kbit_per_second_max: u64,
-    /// How many periods the recovery may take.
-    periods_max: usize,
+    /// Agents recognize congestion by late acks. A short queue drops the packets instead.
+    is_lossy: bool,
 }
 
 impl TrafficAtRest {
@@ -18,12 +18,9 @@ impl TrafficAtRest {
     pub(super) async fn measure(net: &SimNetwork, capacity: LinkCapacity) -> Self {
         sleep(JOIN_TIME).await;
         net.limit_bandwidth(capacity);
-        // Agents recognize congestion by late acks. A short queue drops the packets instead.
-        let is_lossy = capacity.queue < SHORT_QUEUE;
-        let periods_max = if is_lossy { LOSSY_RECOVERY_PERIODS } else { RECOVERY_PERIODS };
         // The gossip about the joins may still be spreading, and a full link must not count as rest.
         let kbit_per_second_max = (2 * measure_rate(net).await).min(capacity.kbit_per_second / 2);
-        Self { kbit_per_second_max, periods_max }
+        Self { kbit_per_second_max, is_lossy: capacity.queue < SHORT_QUEUE }
     }
 
     /// Must be called when the last fault ends.
@@ -31,7 +28,8 @@ impl TrafficAtRest {
         let limit = self.kbit_per_second_max;
         let mut rates = Vec::new();
         let mut last = measure_rate(net).await;
-        while rates.len() < RECOVERY_PERIODS || (limit < last && rates.len() < self.periods_max) {
+        while rates.len() < RECOVERY_PERIODS || (limit < last && self.may_take_longer(&rates, last))
+        {
             rates.push(last);
             last = measure_rate(net).await;
         }
@@ -40,6 +38,13 @@ impl TrafficAtRest {
         );
         tracing::info!("{summary}");
         if last <= limit { Ok(()) } else { Err(summary) }
+    }
+
+    /// Returns whether the recovery gets another period. On a link with a queue, the traffic must
+    /// have fallen in every period so far.
+    fn may_take_longer(&self, rates: &[u64], last: u64) -> bool {
+        let is_falling = rates.iter().chain([&last]).is_sorted_by(|earlier, later| later < earlier);
+        rates.len() < RECOVERY_PERIODS_MAX && (self.is_lossy || is_falling)
     }
 }
 
@@ -55,6 +60,6 @@ const PERIOD_MS: u64 = 5_000;
 
 const RECOVERY_PERIODS: usize = 4;
 
-const LOSSY_RECOVERY_PERIODS: usize = 12;
+const RECOVERY_PERIODS_MAX: usize = 12;
 
 const SHORT_QUEUE: Duration = Duration::from_millis(500);
