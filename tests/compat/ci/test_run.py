@@ -38,7 +38,7 @@ class Run(unittest.TestCase):
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text)
             path.chmod(0o755)
-        for name in ".ci/run", ".ci/part", ".gitignore":
+        for name in ".ci/run", ".ci/part", ".gitignore", "Cargo.toml":
             shutil.copy(ROOT / name, self.checkout / name)
         self.git("init")
         self.commit()
