@@ -41,15 +41,16 @@ def until_or_deadline(is_true):
         until(is_true, "")
 
 
-def query(ip, name, qtype, qclass="IN", timeout=30):
-    request = dns.message.make_query(name, qtype, qclass, use_edns=0)
-    return dns.query.udp_with_fallback(request, ip, timeout=timeout)[0]
+def query(ip, name, qtype):
+    request = dns.message.make_query(name, qtype, use_edns=0)
+    return dns.query.udp_with_fallback(request, ip, timeout=30)[0]
 
 
 def is_listening(ip):
+    # Over UDP, BIND limits this name to three responses a second, and gives none to a client that keeps polling faster.
     try:
-        query(ip, "version.bind", "TXT", "CH", timeout=0.1)
-    except (dns.exception.Timeout, OSError):
+        dns.query.tcp(dns.message.make_query("version.bind", "TXT", "CH"), ip, timeout=5)
+    except (dns.exception.Timeout, EOFError, OSError):
         return False
     return True
 
