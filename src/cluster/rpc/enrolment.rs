@@ -81,6 +81,13 @@ pub async fn call_enrolment(
     }
 }
 
+/// Returns whether the host at `to` is a server that this agent's TLS configuration accepts. The
+/// test also works if this agent's own certificate has expired.
+pub async fn is_trusted_server(to: SocketAddr, dialer: &TcpDialer) -> bool {
+    let connecting = connect(to, dialer, ServerTrust::Configured(&dialer.tls));
+    matches!(timeout(RPC_HANDSHAKE_TIMEOUT, connecting).await, Ok(Ok(_)))
+}
+
 async fn connect(
     to: SocketAddr,
     dialer: &TcpDialer,

@@ -50,7 +50,9 @@ use std::time::Duration;
 pub use lictor_base::tls::ServerTrust;
 
 pub use self::client::{Dialer, RpcClient, RpcClientOptions, TcpDialer, connect_http};
-pub use self::enrolment::{EnrolmentCallError, EnrolmentHandler, EnrolmentPeer, call_enrolment};
+pub use self::enrolment::{
+    EnrolmentCallError, EnrolmentHandler, EnrolmentPeer, call_enrolment, is_trusted_server,
+};
 pub use self::serve::{
     HttpConnectionHandler, IncomingStream, RPC_CONNECTION_METRICS, RpcServerOptions, serve,
     serve_streams,

@@ -50,6 +50,8 @@ pub(crate) struct PoolHandle {
     is_on_loopback: bool,
     /// The error of the latest attempt to join the `retry_join` addresses, if it failed.
     join_error: Arc<Mutex<Option<JoinError>>>,
+    /// The latest server that has called this agent with another gossip key.
+    calling_server: Arc<Mutex<Option<IpAddr>>>,
     rejection: Arc<Mutex<Option<MachineRejection>>>,
     /// Is notified when this agent may have a new problem with its cluster membership.
     pub(crate) needs_diagnosis: Arc<Notify>,
@@ -78,6 +80,7 @@ impl PoolHandle {
             seed_ports: kind.seed_ports(config),
             is_on_loopback: config.is_cluster_on_loopback,
             join_error: Arc::default(),
+            calling_server: Arc::default(),
             rejection: Arc::default(),
             needs_diagnosis: Arc::default(),
             own_tags: Arc::new(tokio::sync::Mutex::new((*own.tags).clone())),
@@ -284,9 +287,16 @@ impl PoolHandle {
         self.join_error.lock().clone()
     }
 
-    /// Returns the `retry_join` hosts whose gossip key has prevented the latest attempt to join.
+    pub(crate) fn set_calling_server(&self, server: IpAddr) {
+        *self.calling_server.lock() = Some(server);
+    }
+
+    /// Returns the `retry_join` hosts whose gossip key has prevented the latest attempt to join, and
+    /// the latest server that has called with another key.
     pub(crate) fn hosts_with_other_key(&self) -> Vec<IpAddr> {
-        self.join_error().map_or_default(|error| error.hosts_with_other_key)
+        let mut hosts = self.join_error().map_or_default(|error| error.hosts_with_other_key);
+        hosts.extend(*self.calling_server.lock());
+        hosts
     }
 
     /// Records why the servers refuse this machine's key. Returns whether that has changed.

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::model::cluster::enrolment::{Digest, EnrolmentError};
 use lictor_base::model::cluster::gossip_key::{GossipKey, KeyringOperation};
@@ -17,7 +18,7 @@ use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::process::new_rng;
 use lictor_base::util::backoff::Backoff;
-use lictor_cluster::rpc::{ServerTrust, TcpDialer};
+use lictor_cluster::rpc::{ServerTrust, TcpDialer, is_trusted_server};
 use lictor_config::read_credentials;
 use lictor_state::cluster::{Proposer, RaftPeer, ReadConsistency};
 use serde::{Deserialize, Serialize};
@@ -72,11 +73,33 @@ impl GossipKeyFetcher {
 
     /// Never returns.
     pub(crate) async fn run(self) {
+        join(self.fetch_after_each_absence(), self.find_servers_among_callers()).await;
+    }
+
+    async fn fetch_after_each_absence(&self) {
         let mut pool = self.lan_pool.clone();
         loop {
             self.fetch_after_absence().await;
             while !self.is_cut_off() {
                 pool.changed().await;
+            }
+        }
+    }
+
+    /// The members keep calling a failed agent. Although it cannot decrypt their messages, it can
+    /// thus find a server that has moved during its absence.
+    async fn find_servers_among_callers(&self) {
+        let Some(mut callers) = self.lan_pool.watch_foreign_agent() else { return };
+        while callers.changed().await.is_ok() {
+            let caller = *callers.borrow_and_update();
+            if self.is_cut_off()
+                && let Some(caller) = caller
+                && let Some(port) = self.servers().first().map(SocketAddr::port)
+            {
+                if is_trusted_server(SocketAddr::new(caller, port), &self.dialer).await {
+                    self.lan_pool.set_calling_server(caller);
+                }
+                sleep(RETRY_DELAY_MIN).await;
             }
         }
     }

@@ -210,7 +210,7 @@ fn accept_certificate(credentials: &mut AgentCredentials, certificate: IssuedCer
 /// Returns the RPC addresses of the live servers in random order, or else the stored ones.
 ///
 /// Without the gossip key, an agent cannot learn of servers that have replaced the stored ones, so
-/// the result then also has the hosts that have refused its attempt to join.
+/// the result then also has the hosts that it has met with another key.
 fn other_servers(pool: &PoolHandle, credentials: Option<&AgentCredentials>) -> Vec<SocketAddr> {
     let members = pool.members();
     let mut servers = live_servers(members.get(1..).unwrap_or_default());

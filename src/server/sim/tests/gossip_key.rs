@@ -33,6 +33,25 @@ async fn enrolled_agents_return_after_a_missed_rotation() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
+async fn enrolled_agent_finds_a_server_that_moved_during_the_missed_rotation() {
+    let cluster = TestCluster::start(1, Protection::Enrolled).await;
+    cluster.agents.kill(1);
+    cluster.servers.kill(1);
+    cluster.servers.assign_new_ip(1);
+    cluster.servers.start(1).await;
+    wait(20).await;
+    rotate_gossip_key(&cluster.servers).await.unwrap();
+    // Without `retry_join`, the agent knows only the server's old address. Its certificate has
+    // expired too.
+    cluster.servers.set_site(Site { seeds: Vec::new(), ..cluster.servers.site() });
+    cluster.agents.start(1).unwrap().wait_for_startup().await;
+    wait(40).await;
+    assert_eq!(cluster.agent(1).agent.gossip_keys(), [new_key()]);
+    assert_eq!(count_alive(&cluster.server()).await, 5);
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn enrolled_agent_completes_a_partly_missed_rotation() {
     for steps_seen in [1, 2] {
         let cluster = TestCluster::start(1, Protection::Enrolled).await;
