@@ -119,12 +119,12 @@ mod scripts {
         agent_at_a_new_leader agent_at_a_removed_server agent_crash agents_without_servers
         behind_server blocked_gossip_port blocked_udp bridge cold_start dead_switch deaf_leader
         deaths_behind_blocked_port deaths_just_after_port_is_blocked
-        key_rotated_after_servers_moved
         disk_failure_after_a_restart disk_failure_while_timeouts_change
         dns_during_elections dns_without_servers empty_majority ended_consensus expired_certificates
         failing_disk followers_cannot_reach_each_other full_disks revoked_token
         updates_cancelled_in_a_partition renumbered_while_enrolling
-        hand_over hung_follower hung_leader isolated_leader isolated_servers lost_zone
+        hand_over hung_follower hung_leader isolated_leader isolated_servers
+        key_rotated_after_servers_moved lost_zone
         merged_pool moved_agent moved_alone moved_and_restarted moved_apart moved_instance
         moved_together narrow_link narrow_link_with_short_queue narrow_link_without_late_acks
         narrow_link_with_varying_delay new_addresses outage_on_a_longer_route outdated_server
