@@ -64,6 +64,9 @@ mod restore_safeguards;
 
 mod connections;
 
+#[cfg(target_os = "linux")]
+mod memory;
+
 mod raft_threads;
 
 mod moving;
