@@ -1,6 +1,5 @@
 //! Tests that an agent returns freed memory to the operating system.
 
-use std::fs;
 use std::io::Write as _;
 use std::net::TcpStream;
 
@@ -29,7 +28,7 @@ fn start_upload(agent: &TestAgent, bytes: usize) -> TcpStream {
 }
 
 fn anonymous_mib(agent: &TestAgent) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", agent.pid())).unwrap();
+    let status = fs_err::read_to_string(format!("/proc/{}/status", agent.pid())).unwrap();
     let field = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
     field.trim().trim_end_matches(" kB").parse::<u64>().unwrap() / 1_024
 }
