@@ -15,7 +15,7 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::time::Now;
 use lictor_base::supervise::{self, in_current_sim_process};
 use tokio::sync::mpsc::error::TrySendError;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -104,6 +104,7 @@ pub(in crate::gossip) struct PoolDriver {
     pub(in crate::gossip) coordinate_tracker: Option<CoordinateTracker>,
     pub(in crate::gossip) coordinates: watch::Sender<PoolCoordinates>,
     pub(in crate::gossip) foreign_agent: watch::Sender<Option<IpAddr>>,
+    pub(in crate::gossip) foreign_callers: broadcast::Sender<IpAddr>,
     pub(in crate::gossip) exchanges: StateExchanges,
     pub(in crate::gossip) fallback: FallbackStreams,
     pub(in crate::gossip) log: GossipLogger,
@@ -448,6 +449,7 @@ impl PoolDriver {
             PoolRequest::ReportForeignAgent(source) => {
                 self.log.log_wrong_key(source, now);
                 self.foreign_agent.send_replace(Some(source.to_canonical()));
+                let _ = self.foreign_callers.send(source.to_canonical());
             }
             // `PoolDriver::run` handles a leave request itself, so it never arrives here.
             PoolRequest::Leave(_) => {}

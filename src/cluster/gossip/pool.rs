@@ -20,7 +20,7 @@ use lictor_base::model::name::{Datacenter, NodeName};
 use lictor_base::model::report::agent_problem::ProblemReport;
 use lictor_base::supervise::{TaskSupervisor, in_current_sim_process};
 use tokio::net::UdpSocket;
-use tokio::sync::{Mutex, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -75,6 +75,7 @@ pub struct GossipPool {
     coordinates: watch::Receiver<PoolCoordinates>,
     blocked_udp: watch::Receiver<Option<BlockedUdp>>,
     foreign_agent: watch::Receiver<Option<IpAddr>>,
+    foreign_callers: broadcast::Sender<IpAddr>,
     events: Arc<Mutex<mpsc::Receiver<WireUserEvent>>>,
     keyring: Keyring,
     dialer: Arc<dyn StreamDialer>,
@@ -135,6 +136,7 @@ impl GossipPool {
         let (coordinates_sender, coordinates) = watch::channel(PoolCoordinates::default());
         let (blocked_sender, blocked_udp) = watch::channel(None);
         let (foreign_sender, foreign_agent) = watch::channel(None);
+        let foreign_callers = broadcast::Sender::new(FOREIGN_CALLERS_WAITING_MAX);
         let allowed: Arc<[IpNet]> = options.allowed_networks.as_slice().into();
         let tasks = TaskTracker::new();
         let task = PoolDriver {
@@ -162,6 +164,7 @@ impl GossipPool {
                 .then(|| CoordinateTracker::new(&options.datacenter, options.seed)),
             coordinates: coordinates_sender,
             foreign_agent: foreign_sender,
+            foreign_callers: foreign_callers.clone(),
             exchanges: StateExchanges::new(Arc::clone(&sockets.dialer)),
             fallback: FallbackStreams::new(Arc::clone(&sockets.dialer), blocked_sender),
             log: GossipLogger::default(),
@@ -200,6 +203,7 @@ impl GossipPool {
             coordinates,
             blocked_udp,
             foreign_agent,
+            foreign_callers,
             events,
             keyring,
             dialer,
@@ -288,6 +292,12 @@ impl GossipPool {
     #[must_use]
     pub fn watch_foreign_agent(&self) -> watch::Receiver<Option<IpAddr>> {
         self.foreign_agent.clone()
+    }
+
+    /// Returns a receiver for the source of each incoming stream that uses an unknown key.
+    #[must_use]
+    pub fn subscribe_to_foreign_callers(&self) -> broadcast::Receiver<IpAddr> {
+        self.foreign_callers.subscribe()
     }
 
     /// Returns this agent's current network coordinate.
@@ -543,3 +553,6 @@ const JOINED_ADDRESSES_MAX: usize = 256;
 
 /// Capacity of the pool task's request queue.
 const REQUESTS_MAX: usize = 256;
+
+/// A subscriber that lags further behind misses the oldest callers.
+const FOREIGN_CALLERS_WAITING_MAX: usize = 64;

@@ -25,7 +25,7 @@ use lictor_cluster::gossip::{
 use lictor_config::{Config, LOOPBACK_REMEDY, SeedAddress};
 use parking_lot::Mutex;
 use tokio::net::UdpSocket;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -192,6 +192,11 @@ impl PoolHandle {
         self.pool.as_ref().map(GossipPool::watch_foreign_agent)
     }
 
+    /// Returns a receiver for the hosts that call with another gossip key, unless gossip is disabled.
+    pub(crate) fn subscribe_to_foreign_callers(&self) -> Option<broadcast::Receiver<IpAddr>> {
+        self.pool.as_ref().map(GossipPool::subscribe_to_foreign_callers)
+    }
+
     /// Returns this agent's network coordinate, or the origin if gossip is disabled.
     pub(crate) fn coordinate(&self) -> Coordinate {
         self.pool.as_ref().map_or_else(Coordinate::origin, GossipPool::coordinate)
@@ -291,11 +296,15 @@ impl PoolHandle {
         *self.calling_server.lock() = Some(server);
     }
 
+    pub(crate) fn calling_server(&self) -> Option<IpAddr> {
+        *self.calling_server.lock()
+    }
+
     /// Returns the `retry_join` hosts whose gossip key has prevented the latest attempt to join, and
     /// the latest server that has called with another key.
     pub(crate) fn hosts_with_other_key(&self) -> Vec<IpAddr> {
         let mut hosts = self.join_error().map_or_default(|error| error.hosts_with_other_key);
-        hosts.extend(*self.calling_server.lock());
+        hosts.extend(self.calling_server());
         hosts
     }
 

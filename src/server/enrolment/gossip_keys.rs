@@ -5,23 +5,24 @@
 //! returns its keys only after it has confirmed that, and only to the holder of a machine's key.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{FutureExt as _, join};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lictor_base::model::cluster::enrolment::{Digest, EnrolmentError};
+use lictor_base::model::cluster::enrolment::{Digest, EnrolmentError, ServerAddress};
 use lictor_base::model::cluster::gossip_key::{GossipKey, KeyringOperation};
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::process::new_rng;
 use lictor_base::util::backoff::Backoff;
 use lictor_cluster::rpc::{ServerTrust, TcpDialer, is_trusted_server};
-use lictor_config::read_credentials;
+use lictor_config::{SeedAddress, read_credentials};
 use lictor_state::cluster::{Proposer, RaftPeer, ReadConsistency};
 use serde::{Deserialize, Serialize};
+use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cluster::pool::PoolHandle;
@@ -89,19 +90,53 @@ impl GossipKeyFetcher {
     /// The members keep calling a failed agent. Although it cannot decrypt their messages, it can
     /// thus find a server that has moved during its absence.
     async fn find_servers_among_callers(&self) {
-        let Some(mut callers) = self.lan_pool.watch_foreign_agent() else { return };
-        while callers.changed().await.is_ok() {
-            let caller = *callers.borrow_and_update();
-            if self.is_cut_off()
-                && let Some(caller) = caller
-                && let Some(port) = self.servers().first().map(SocketAddr::port)
-            {
-                if is_trusted_server(SocketAddr::new(caller, port), &self.dialer).await {
-                    self.lan_pool.set_calling_server(caller);
+        let Some(mut callers) = self.lan_pool.subscribe_to_foreign_callers() else { return };
+        // Most callers are client agents. The tests run concurrently, because a firewall may let
+        // each of theirs time out.
+        let mut tests = FuturesUnordered::new();
+        let mut being_tested = BTreeSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(caller) = tests.next() => {
+                    being_tested.remove(&caller);
                 }
-                sleep(RETRY_DELAY_MIN).await;
+                received = callers.recv(), if tests.len() < CALLER_TESTS_MAX => match received {
+                    Ok(caller) if self.is_cut_off() && being_tested.insert(caller) => {
+                        tests.push(self.test_caller(caller).map(move |()| caller));
+                    }
+                    Ok(_) | Err(RecvError::Lagged(_)) => {}
+                    Err(RecvError::Closed) => return,
+                },
             }
         }
+    }
+
+    /// Records `caller` if it is a server of this cluster. The pause limits the rate of the tests.
+    async fn test_caller(&self, caller: IpAddr) {
+        if let Some(ServerAddress { rpc_port, .. }) = self.saved_server()
+            && is_trusted_server(SocketAddr::new(caller, rpc_port), &self.dialer).await
+        {
+            self.lan_pool.set_calling_server(caller);
+        }
+        sleep(RETRY_DELAY_MIN).await;
+    }
+
+    /// A server that does not count this agent as a member, as after a recovery, calls only once.
+    async fn join_calling_server(&self) {
+        if let Some(ip) = self.lan_pool.calling_server()
+            && let Some(ServerAddress { gossip_port, .. }) = self.saved_server()
+        {
+            let seed = SeedAddress { host: ip.to_string(), port: Some(gossip_port) };
+            if let Err(reason) = self.lan_pool.join(&[seed]).await {
+                tracing::debug!(%reason, "cannot join the server that has called");
+            }
+        }
+    }
+
+    /// Returns a server from the credentials. A server that has moved probably has the same ports.
+    fn saved_server(&self) -> Option<ServerAddress> {
+        read_credentials(&self.data_dir).ok()??.membership?.servers.first().copied()
     }
 
     /// Repeats the request until this agent has rejoined the pool and has no outdated key.
@@ -133,6 +168,9 @@ impl GossipKeyFetcher {
                 tracing::info!(
                     "this agent has missed a key rotation, and has fetched the gossip keys"
                 );
+            }
+            if is_confirmed && self.is_cut_off() {
+                self.join_calling_server().await;
             }
         }
     }
@@ -252,6 +290,9 @@ fn replace_keys(pool: &PoolHandle, current: &[GossipKey]) {
         }
     }
 }
+
+/// Limits the connections that hosts with another gossip key can cause at a time.
+const CALLER_TESTS_MAX: usize = 64;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 

@@ -5,6 +5,7 @@ use serde_json::json;
 
 use crate::sim::SimServers;
 use crate::sim::agents::SimAgents;
+use crate::sim::network::FirewallRule;
 use crate::sim::operator::{NEW_GOSSIP_KEY, rotate_gossip_key};
 use crate::sim::process::AgentHandle;
 use crate::sim::site::{OPERATOR_TOKEN, Protection, Site};
@@ -34,6 +35,35 @@ async fn enrolled_agents_return_after_a_missed_rotation() {
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
 async fn enrolled_agent_finds_a_server_that_moved_during_the_missed_rotation() {
+    let cluster = miss_move_and_rotation().await;
+    cluster.agents.start(1).unwrap().wait_for_startup().await;
+    wait(40).await;
+    assert_eq!(cluster.agent(1).agent.gossip_keys(), [new_key()]);
+    assert_eq!(count_alive(&cluster.server()).await, 5);
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn enrolled_agent_returns_after_one_call_of_a_server_among_other_calls() {
+    let cluster = miss_move_and_rotation().await;
+    // The members no longer call an agent that has left.
+    cluster.run("n1 agent/force-leave/a1").await;
+    let ip = cluster.agents.ip(1);
+    cluster.servers.net.add_firewall(FirewallRule::DropRpc, [ip, cluster.agents.ip(2)]);
+    cluster.agents.start(1).unwrap().wait_for_startup().await;
+    for caller in [cluster.agent(2), cluster.server(), cluster.agent(3)] {
+        let response =
+            caller.send_as(OPERATOR_TOKEN, &format!("PUT /v1/agent/join/{ip}"), &[]).await;
+        assert_eq!(response.unwrap().status, 500);
+    }
+    wait(40).await;
+    assert_eq!(cluster.agent(1).agent.gossip_keys(), [new_key()]);
+    assert_eq!(count_alive(&cluster.server()).await, 5);
+}
+
+/// Kills the first client agent, and then moves the server and rotates the key. Without `retry_join`,
+/// that agent knows only the server's old address. Its certificate has expired too.
+async fn miss_move_and_rotation() -> TestCluster {
     let cluster = TestCluster::start(1, Protection::Enrolled).await;
     cluster.agents.kill(1);
     cluster.servers.kill(1);
@@ -41,13 +71,8 @@ async fn enrolled_agent_finds_a_server_that_moved_during_the_missed_rotation() {
     cluster.servers.start(1).await;
     wait(20).await;
     rotate_gossip_key(&cluster.servers).await.unwrap();
-    // Without `retry_join`, the agent knows only the server's old address. Its certificate has
-    // expired too.
     cluster.servers.set_site(Site { seeds: Vec::new(), ..cluster.servers.site() });
-    cluster.agents.start(1).unwrap().wait_for_startup().await;
-    wait(40).await;
-    assert_eq!(cluster.agent(1).agent.gossip_keys(), [new_key()]);
-    assert_eq!(count_alive(&cluster.server()).await, 5);
+    cluster
 }
 
 #[tokio::test(start_paused = true)]
