@@ -301,6 +301,14 @@ impl CatalogBackend {
         }
     }
 
+    /// Returns the ID of the cluster that this agent's data comes from, if it has any.
+    pub(crate) fn cluster_id(&self) -> Option<u64> {
+        match self {
+            Self::Raft(raft) => raft.cluster_id(),
+            Self::Remote(remote) => remote.cache.cluster().map(|it| it.id),
+        }
+    }
+
     /// Returns the value of the `cluster` gossip tag at startup, which identifies the cluster that
     /// this agent belongs to.
     pub(crate) fn cluster_tag(&self) -> ClusterTag {

@@ -50,8 +50,9 @@ pub(crate) struct PoolHandle {
     is_on_loopback: bool,
     /// The error of the latest attempt to join the `retry_join` addresses, if it failed.
     join_error: Arc<Mutex<Option<JoinError>>>,
-    /// The latest server that has called this agent with another gossip key.
-    calling_server: Arc<Mutex<Option<IpAddr>>>,
+    /// The servers that have called this agent with another gossip key since it was cut off. Not
+    /// every one of them can provide the current keys.
+    calling_servers: Arc<Mutex<BTreeSet<IpAddr>>>,
     rejection: Arc<Mutex<Option<MachineRejection>>>,
     /// Is notified when this agent may have a new problem with its cluster membership.
     pub(crate) needs_diagnosis: Arc<Notify>,
@@ -80,7 +81,7 @@ impl PoolHandle {
             seed_ports: kind.seed_ports(config),
             is_on_loopback: config.is_cluster_on_loopback,
             join_error: Arc::default(),
-            calling_server: Arc::default(),
+            calling_servers: Arc::default(),
             rejection: Arc::default(),
             needs_diagnosis: Arc::default(),
             own_tags: Arc::new(tokio::sync::Mutex::new((*own.tags).clone())),
@@ -292,19 +293,23 @@ impl PoolHandle {
         self.join_error.lock().clone()
     }
 
-    pub(crate) fn set_calling_server(&self, server: IpAddr) {
-        *self.calling_server.lock() = Some(server);
+    pub(crate) fn add_calling_server(&self, server: IpAddr) {
+        self.calling_servers.lock().insert(server);
     }
 
-    pub(crate) fn calling_server(&self) -> Option<IpAddr> {
-        *self.calling_server.lock()
+    pub(crate) fn calling_servers(&self) -> BTreeSet<IpAddr> {
+        self.calling_servers.lock().clone()
+    }
+
+    pub(crate) fn clear_calling_servers(&self) {
+        self.calling_servers.lock().clear();
     }
 
     /// Returns the `retry_join` hosts whose gossip key has prevented the latest attempt to join, and
-    /// the latest server that has called with another key.
+    /// the servers that have called with another key.
     pub(crate) fn hosts_with_other_key(&self) -> Vec<IpAddr> {
         let mut hosts = self.join_error().map_or_default(|error| error.hosts_with_other_key);
-        hosts.extend(self.calling_server());
+        hosts.extend(self.calling_servers());
         hosts
     }
 

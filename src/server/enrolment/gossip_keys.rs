@@ -3,6 +3,10 @@
 //! A keyring has no version, and a server that has missed the rotation can even be the Raft leader.
 //! The current keyring is therefore defined as the one that a majority of the voters have. A server
 //! returns its keys only after it has confirmed that, and only to the holder of a machine's key.
+//!
+//! A recovered cluster shares its CA and its machines with its predecessor, whose servers may still
+//! run with a key that has been removed since. Keys therefore pass only to an agent of the same
+//! cluster or of a predecessor.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -18,6 +22,7 @@ use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::name::NodeName;
 use lictor_base::supervise::process::new_rng;
 use lictor_base::util::backoff::Backoff;
+use lictor_cluster::raft::RaftNode;
 use lictor_cluster::rpc::{ServerTrust, TcpDialer, is_trusted_server};
 use lictor_config::{SeedAddress, read_credentials};
 use lictor_state::cluster::{Proposer, RaftPeer, ReadConsistency};
@@ -25,6 +30,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::catalog_access::CatalogBackend;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::MachineRejection;
 use crate::cluster::{ClusterContext, ClusterService};
@@ -38,13 +44,15 @@ use crate::enrolment::{
 #[derive(Serialize, Deserialize)]
 pub(super) struct GossipKeysRequest {
     pub(super) gossip_keys_for: NodeName,
+    /// The ID of the cluster that the agent belongs to, if it knows one.
+    pub(super) cluster: Option<u64>,
 }
 
 /// The task that replaces this agent's keyrings while they may be outdated.
 #[derive(Clone)]
 pub(crate) struct GossipKeyFetcher {
     node: NodeName,
-    is_server: bool,
+    backend: CatalogBackend,
     data_dir: PathBuf,
     lan_pool: PoolHandle,
     wan_pool: Option<PoolHandle>,
@@ -63,7 +71,7 @@ impl GossipKeyFetcher {
         }
         Some(Self {
             node: identity.node.clone(),
-            is_server: config.server,
+            backend: catalog.backend.clone(),
             data_dir: config.data_dir.clone()?,
             lan_pool: cluster.lan_pool.clone(),
             wan_pool: cluster.wan_pool.clone(),
@@ -81,6 +89,7 @@ impl GossipKeyFetcher {
         let mut pool = self.lan_pool.clone();
         loop {
             self.fetch_after_absence().await;
+            pool.clear_calling_servers();
             while !self.is_cut_off() {
                 pool.changed().await;
             }
@@ -112,25 +121,25 @@ impl GossipKeyFetcher {
         }
     }
 
-    /// Records `caller` if it is a server of this cluster. The pause limits the rate of the tests.
+    /// Records `caller` if it has a certificate of a server. The pause limits the rate of the tests.
     async fn test_caller(&self, caller: IpAddr) {
         if let Some(ServerAddress { rpc_port, .. }) = self.saved_server()
             && is_trusted_server(SocketAddr::new(caller, rpc_port), &self.dialer).await
         {
-            self.lan_pool.set_calling_server(caller);
+            self.lan_pool.add_calling_server(caller);
         }
         sleep(RETRY_DELAY_MIN).await;
     }
 
     /// A server that does not count this agent as a member, as after a recovery, calls only once.
-    async fn join_calling_server(&self) {
-        if let Some(ip) = self.lan_pool.calling_server()
-            && let Some(ServerAddress { gossip_port, .. }) = self.saved_server()
+    async fn join_calling_servers(&self) {
+        let Some(ServerAddress { gossip_port, .. }) = self.saved_server() else { return };
+        let to_seed = |ip: IpAddr| SeedAddress { host: ip.to_string(), port: Some(gossip_port) };
+        let seeds: Vec<_> = self.lan_pool.calling_servers().into_iter().map(to_seed).collect();
+        if !seeds.is_empty()
+            && let Err(reason) = self.lan_pool.join(&seeds).await
         {
-            let seed = SeedAddress { host: ip.to_string(), port: Some(gossip_port) };
-            if let Err(reason) = self.lan_pool.join(&[seed]).await {
-                tracing::debug!(%reason, "cannot join the server that has called");
-            }
+            tracing::debug!(%reason, "cannot join the servers that have called");
         }
     }
 
@@ -170,7 +179,7 @@ impl GossipKeyFetcher {
                 );
             }
             if is_confirmed && self.is_cut_off() {
-                self.join_calling_server().await;
+                self.join_calling_servers().await;
             }
         }
     }
@@ -187,7 +196,8 @@ impl GossipKeyFetcher {
 
     /// Returns the keys from the first server that provides them.
     async fn fetch(&self) -> Option<Vec<GossipKey>> {
-        let request = &GossipKeysRequest { gossip_keys_for: self.node.clone() };
+        let cluster = self.backend.cluster_id();
+        let request = &GossipKeysRequest { gossip_keys_for: self.node.clone(), cluster };
         let ask = async |(turn, server): (u32, SocketAddr)| {
             sleep(REQUEST_STAGGER * turn).await;
             let trust = ServerTrust::Mutual(&self.dialer.tls);
@@ -215,14 +225,14 @@ impl GossipKeyFetcher {
     }
 
     fn raft_peers(&self) -> Vec<RaftPeer> {
-        if self.is_server { self.proposer.cluster_status().peers } else { Vec::new() }
+        self.backend.raft().map_or_default(|_| self.proposer.cluster_status().peers)
     }
 }
 
 /// Returns the current gossip keys, if `client_key` is the key of the machine `node`.
 pub(super) async fn grant_gossip_keys(
     issuer: &CertificateIssuer,
-    node: &NodeName,
+    GossipKeysRequest { gossip_keys_for: node, cluster }: &GossipKeysRequest,
     client_key: Option<Digest>,
 ) -> Result<Vec<GossipKey>, CertificateError> {
     let client_key = client_key.ok_or_else(|| refused("the request needs a client certificate"))?;
@@ -235,8 +245,19 @@ pub(super) async fn grant_gossip_keys(
     if view.pki().machine(node).is_none_or(|machine| machine.key != client_key) {
         return Err(unavailable(UNKNOWN_MACHINE));
     }
+    if let Some(cluster) = *cluster
+        && !issuer.raft.as_ref().is_some_and(|raft| is_own_or_predecessor(raft, cluster))
+    {
+        return Err(refused(
+            "the agent's cluster is neither this server's nor a predecessor of it",
+        ));
+    }
     let keys = keys_of_majority(&issuer.members, &issuer.proposer.cluster_status().peers).await;
     keys.ok_or_else(|| unavailable("no majority of the voters has this server's gossip keys"))
+}
+
+fn is_own_or_predecessor(raft: &RaftNode, cluster: u64) -> bool {
+    raft.cluster_id() == Some(cluster) || raft.predecessors().contains(&cluster)
 }
 
 /// Returns this server's keys, if a majority of the voters have the same keyring.

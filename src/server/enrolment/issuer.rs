@@ -18,6 +18,7 @@ use lictor_base::model::report::recent_changes::Author;
 use lictor_base::supervise::LogThrottle;
 use lictor_base::tls::ServerCertNames;
 use lictor_base::tls::authority::{self, AgentRole, CertificateOrder, RequestedKey};
+use lictor_cluster::raft::RaftNode;
 use lictor_cluster::rpc::{EnrolmentHandler, EnrolmentPeer};
 use lictor_state::acl::TokenResolver;
 use lictor_state::acl::stored::ANONYMOUS_SECRET;
@@ -47,6 +48,8 @@ pub(crate) struct CertificateIssuer {
     pub(super) lifetime: Duration,
     pub(super) reader: ViewReader,
     pub(super) proposer: Arc<dyn Proposer>,
+    /// Identifies this server's cluster and its predecessors.
+    pub(super) raft: Option<RaftNode>,
     pub(super) members: PoolHandle,
     pub(super) tokens: Arc<dyn TokenResolver>,
     pub(super) auditor: Option<Arc<Auditor>>,
@@ -72,6 +75,7 @@ impl CertificateIssuer {
                 lifetime: config.enrolment.certificate_ttl,
                 reader: catalog.reader.clone(),
                 proposer: Arc::clone(&catalog.proposer),
+                raft: catalog.backend.raft().cloned(),
                 members: members.clone(),
                 tokens: Arc::clone(&catalog.resolver),
                 auditor: catalog.diagnostics.auditor(),
@@ -261,8 +265,8 @@ impl EnrolmentHandler for CertificateIssuer {
         EnrolmentPeer { address: peer, key }: EnrolmentPeer,
     ) -> Pin<Box<dyn Future<Output = Bytes> + Send + '_>> {
         Box::pin(async move {
-            if let Ok(GossipKeysRequest { gossip_keys_for }) = serde_json::from_slice(&request) {
-                let result = grant_gossip_keys(self, &gossip_keys_for, key).await;
+            if let Ok(request) = serde_json::from_slice::<GossipKeysRequest>(&request) {
+                let result = grant_gossip_keys(self, &request, key).await;
                 return serde_json::to_vec(&result).unwrap_or_default().into();
             }
             let result = match serde_json::from_slice(&request) {

@@ -117,7 +117,7 @@ impl CertificateRenewer {
         let mut cluster_id = None;
         loop {
             // A recovered cluster may have an earlier CA, which this agent will soon stop trusting.
-            let previous_id = std::mem::replace(&mut cluster_id, self.followed_cluster_id());
+            let previous_id = std::mem::replace(&mut cluster_id, self.catalog.backend.cluster_id());
             if previous_id.is_some() && previous_id != cluster_id {
                 renewed_at = None;
             }
@@ -160,14 +160,6 @@ impl CertificateRenewer {
             CatalogBackend::Raft(_) => false,
         };
         !self.catalog.proposer.leader_contact().has_leader && (has_met_other_ca || !is_accepted)
-    }
-
-    /// Returns `None` on a server, which restarts for a recovery.
-    fn followed_cluster_id(&self) -> Option<u64> {
-        match &self.catalog.backend {
-            CatalogBackend::Remote(remote) => remote.cache.cluster().map(|it| it.id),
-            CatalogBackend::Raft(_) => None,
-        }
     }
 
     /// Sets the certificate's gauges, and reports an overdue renewal.

@@ -153,7 +153,8 @@ async fn removed_machine_cannot_renew() {
 async fn gossip_keys_need_the_certificate_of_a_current_machine() {
     let server = IssuerHarness::new().await;
     let node = NodeName::new(MACHINE).unwrap();
-    let request = serde_json::to_vec(&GossipKeysRequest { gossip_keys_for: node.clone() }).unwrap();
+    let request = GossipKeysRequest { gossip_keys_for: node.clone(), cluster: None };
+    let request = serde_json::to_vec(&request).unwrap();
     let send = async |key| server.send_with_certificate(request.clone(), key).await;
     assert_refused(send(None).await, "needs a client certificate");
     let stranger = new_key();
@@ -219,6 +220,7 @@ impl IssuerHarness {
             lifetime: LIFETIME,
             reader: api.reader.clone(),
             proposer: Arc::clone(&api.proposer),
+            raft: None,
             members: PoolHandle::start(PoolKind::Lan, &config, own, None, 1, &stop).unwrap(),
             tokens: Arc::new(WriterTokenOnly),
             auditor: None,

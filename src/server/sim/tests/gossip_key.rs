@@ -1,7 +1,11 @@
 //! Tests the return of agents that have missed a rotation of the gossip key.
 
+use std::time::Duration;
+
 use lictor_base::model::cluster::gossip_key::GossipKey;
+use lictor_state::cluster::Proposer as _;
 use serde_json::json;
+use tokio::time::sleep;
 
 use crate::sim::SimServers;
 use crate::sim::agents::SimAgents;
@@ -10,6 +14,7 @@ use crate::sim::operator::{NEW_GOSSIP_KEY, rotate_gossip_key};
 use crate::sim::process::AgentHandle;
 use crate::sim::site::{OPERATOR_TOKEN, Protection, Site};
 use crate::sim::tests::outage::{TestCluster, wait};
+use crate::sim::tests::succession::lose_quorum_and_recover;
 
 #[tokio::test(start_paused = true)]
 #[ignore = "slow"]
@@ -52,13 +57,37 @@ async fn enrolled_agent_returns_after_one_call_of_a_server_among_other_calls() {
     cluster.servers.net.add_firewall(FirewallRule::DropRpc, [ip, cluster.agents.ip(2)]);
     cluster.agents.start(1).unwrap().wait_for_startup().await;
     for caller in [cluster.agent(2), cluster.server(), cluster.agent(3)] {
-        let response =
-            caller.send_as(OPERATOR_TOKEN, &format!("PUT /v1/agent/join/{ip}"), &[]).await;
-        assert_eq!(response.unwrap().status, 500);
+        call_first_agent(&cluster, &caller).await;
     }
     wait(40).await;
     assert_eq!(cluster.agent(1).agent.gossip_keys(), [new_key()]);
     assert_eq!(count_alive(&cluster.server()).await, 5);
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn call_of_a_server_that_provides_no_keys_does_not_cancel_an_earlier_call() {
+    let cluster = miss_move_and_rotation().await;
+    cluster.run("n1 agent/force-leave/a1").await;
+    cluster.servers.set_site(Site { seeds: vec!["n1".to_owned()], ..cluster.servers.site() });
+    cluster.servers.start(2).await;
+    cluster.servers.start(3).await;
+    wait(30).await;
+    cluster.servers.set_site(Site { seeds: Vec::new(), ..cluster.servers.site() });
+    cluster.agents.start(1).unwrap().wait_for_startup().await;
+    for number in [1, 2] {
+        call_first_agent(&cluster, &cluster.servers.server(number).unwrap().handle).await;
+        sleep(Duration::from_millis(100)).await;
+    }
+    cluster.servers.kill(2);
+    wait(40).await;
+    assert_eq!(cluster.agent(1).agent.gossip_keys(), [new_key()]);
+}
+
+/// Runs `lictor join` on `caller`, which fails because the two agents have different keys.
+async fn call_first_agent(cluster: &TestCluster, caller: &AgentHandle) {
+    let request = format!("PUT /v1/agent/join/{}", cluster.agents.ip(1));
+    assert_eq!(caller.send_as(OPERATOR_TOKEN, &request, &[]).await.unwrap().status, 500);
 }
 
 /// Kills the first client agent, and then moves the server and rotates the key. Without `retry_join`,
@@ -93,6 +122,34 @@ async fn enrolled_agent_completes_a_partly_missed_rotation() {
         wait(20).await;
         assert_eq!(cluster.agent(1).agent.gossip_keys(), [new_key()], "{steps_seen}");
         assert_eq!(count_alive(&cluster.server()).await, 5, "{steps_seen}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow"]
+async fn keys_come_from_a_recovered_cluster_but_never_from_its_predecessor() {
+    let TestCluster { servers, agents } = start_enrolled_servers(3).await;
+    let keys_of_agent = |number| agents.agent(number).unwrap().handle.agent.gossip_keys();
+    agents.kill(1);
+    lose_quorum_and_recover(&servers).await;
+    wait(30).await;
+    rotate_gossip_key(&servers).await.unwrap();
+    agents.start(1).unwrap().wait_for_startup().await;
+    wait(40).await;
+    assert_eq!(keys_of_agent(1), [new_key()]);
+
+    // The old servers have a quorum, the same CA, and the removed key.
+    let seeds = ["n1", "n2", "n3"].map(str::to_owned).into();
+    servers.set_site(Site { seeds, ..servers.site() });
+    servers.kill(1);
+    servers.start(2).await;
+    servers.start(3).await;
+    agents.kill(1);
+    agents.start(1).unwrap().wait_for_startup().await;
+    wait(60).await;
+    assert!(servers.raft_node(2).leader_contact().has_leader);
+    for number in agents.numbers() {
+        assert_eq!(keys_of_agent(number), [new_key()], "a{number}");
     }
 }
 

@@ -170,7 +170,7 @@ async fn start_cluster_with_isolated_rehearsal() -> SimServers {
     servers
 }
 
-async fn lose_quorum_and_recover(servers: &SimServers) {
+pub(super) async fn lose_quorum_and_recover(servers: &SimServers) {
     (2..=3).for_each(|number| servers.kill(number));
     recover(servers, 1).await;
 }
