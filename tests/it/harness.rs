@@ -344,7 +344,17 @@ impl HttpConnection {
 
     /// Sends a request with a binary body, without waiting for the response.
     pub(crate) fn send_bytes(&mut self, method: &str, path: &str, body: &[u8]) -> io::Result<()> {
-        let length = body.len();
+        self.send_with_length(method, path, body.len(), body)
+    }
+
+    /// Sends a request with the given `Content-Length`, which may differ from the length of `body`.
+    pub(crate) fn send_with_length(
+        &mut self,
+        method: &str,
+        path: &str,
+        length: usize,
+        body: &[u8],
+    ) -> io::Result<()> {
         let head =
             format!("{method} {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n");
         let stream = self.stream.get_mut();
@@ -360,13 +370,8 @@ impl HttpConnection {
         path: &str,
         body: &[u8],
     ) -> io::Result<()> {
-        let length = body.len() + 1;
-        let head =
-            format!("{method} {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n");
-        let stream = self.stream.get_mut();
-        stream.write_all(head.as_bytes())?;
-        stream.write_all(body)?;
-        stream.shutdown(std::net::Shutdown::Write)?;
+        self.send_with_length(method, path, body.len() + 1, body)?;
+        self.stream.get_ref().shutdown(std::net::Shutdown::Write)?;
         io::copy(&mut self.stream, &mut io::sink()).map(|_| ())
     }
 

@@ -1,9 +1,6 @@
 //! Tests that an agent returns freed memory to the operating system.
 
-use std::io::Write as _;
-use std::net::TcpStream;
-
-use crate::harness::{TestAgent, wait_until};
+use crate::harness::{HttpConnection, TestAgent, wait_until};
 
 /// The test sends no request after the spike, because allocations also trigger the release.
 #[test]
@@ -19,12 +16,10 @@ fn idle_agent_releases_the_memory_of_a_spike() {
 }
 
 /// Sends a value without its last byte, so that the agent keeps it until the connection closes.
-fn start_upload(agent: &TestAgent, bytes: usize) -> TcpStream {
-    let mut stream = TcpStream::connect(agent.http).unwrap();
-    let head = format!("PUT /v1/kv/a HTTP/1.1\r\nHost: x\r\nContent-Length: {bytes}\r\n\r\n");
-    stream.write_all(head.as_bytes()).unwrap();
-    stream.write_all(&vec![b'x'; bytes - 1]).unwrap();
-    stream
+fn start_upload(agent: &TestAgent, bytes: usize) -> HttpConnection {
+    let mut connection = HttpConnection::open(agent.http).unwrap();
+    connection.send_with_length("PUT", "/v1/kv/a", bytes, &vec![b'x'; bytes - 1]).unwrap();
+    connection
 }
 
 fn anonymous_mib(agent: &TestAgent) -> u64 {
