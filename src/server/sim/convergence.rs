@@ -8,6 +8,7 @@ use std::time::Duration;
 use hickory_proto::op::{Message, ResponseCode};
 use lictor_base::model::cluster::member::{Member, MemberStatus};
 use lictor_base::model::health::HealthStatus;
+use lictor_base::model::limits::RPC_HANDSHAKE_TIMEOUT;
 use lictor_base::model::time::GoDuration;
 use lictor_cluster::remote::PrefetchState;
 use lictor_state::catalog::View;
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::sim::agent_history::find_cache_differences;
 use crate::sim::client::{CHECKER_CLIENT, KvRequestKind};
 use crate::sim::process::AgentHandle;
+use crate::sim::script::{NodeAction, SimScript};
 use crate::sim::simulation::{Simulation, current_leader};
 use crate::sim::updater::NameClaims;
 
@@ -75,13 +77,20 @@ impl Simulation {
 
     /// Waits until every client agent's cache matches the leader's catalog. The catalog is read
     /// again on each attempt, because writes that were never acknowledged may still be applied.
-    pub(super) async fn await_cache_convergence(&self) -> Result<(), String> {
+    pub(super) async fn await_cache_convergence(&self, script: &SimScript) -> Result<(), String> {
         let started = Instant::now();
+        // After repeated losses, TCP may retransmit so late that a handshake runs into its timeout.
+        let may_stall_handshakes = script.has_node_action(NodeAction::Lossy);
         for number in self.agents.numbers() {
             let mut deadline = started + CACHE_LAG_MAX;
             while let Some(differences) = self.describe_cache_differences(number) {
                 let now = Instant::now();
-                if self.uses_removed_server(number) && now < started + SERVER_FAILOVER_MAX {
+                let is_failing_over =
+                    self.uses_removed_server(number) && now < started + SERVER_FAILOVER_MAX;
+                let is_reconnecting = may_stall_handshakes
+                    && self.is_disconnected(number)
+                    && now < started + RPC_HANDSHAKE_TIMEOUT;
+                if is_failing_over || is_reconnecting {
                     deadline = now + CACHE_LAG_MAX;
                 }
                 if deadline <= now {
@@ -115,6 +124,11 @@ impl Simulation {
         let age = agent.cache.time_since_last_confirmation();
         let is_current = differences.is_empty() && age.is_zero();
         (!is_current).then(|| format!("its age is {}; {}", GoDuration(age), differences.join("; ")))
+    }
+
+    fn is_disconnected(&self, number: u8) -> bool {
+        let agent = self.agents.agent(number);
+        agent.is_some_and(|agent| !agent.cache.time_since_last_confirmation().is_zero())
     }
 
     /// Returns whether a client agent still sends its RPCs to a server that is no longer a member

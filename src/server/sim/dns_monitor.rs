@@ -8,8 +8,8 @@
 //!   fault into that agent or the network.
 //!
 //! An agent is required to resolve a service once it has returned that service in an answer or has
-//! prefetched all services. This also applies after a restart, unless the agent had no time to
-//! persist the service.
+//! prefetched all services. This also applies after a restart, unless the agent had no time or no
+//! working disk to persist the service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
 use lictor_base::model::time::GoDuration;
+use lictor_cluster::raft::fixture::SimDisk;
 use lictor_cluster::remote::PrefetchState;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -40,7 +41,7 @@ pub(super) struct DnsMonitor {
 #[derive(Default)]
 struct MonitorState {
     /// The (host, service) pairs for which the host must be able to resolve the service, each with
-    /// the number of rounds of DNS queries since the host first had the service's data.
+    /// the number of rounds of DNS queries in which the host had the service's data and a working disk.
     rounds_cached: BTreeMap<(String, String), u32>,
     /// Services that a fault may have made unhealthy, so that failures to resolve them are not
     /// reported.
@@ -57,7 +58,7 @@ pub(super) struct DnsReport {
 }
 
 enum MonitoredProcess {
-    Server(SimServer),
+    Server(SimServer, SimDisk),
     Client(SimAgent),
 }
 
@@ -121,8 +122,9 @@ impl DnsMonitor {
     /// includes its disk ID, so that after a wipe it is not expected to have its earlier data.
     fn running_processes(&self) -> Vec<(String, MonitoredProcess)> {
         let servers = self.servers.running_numbers().into_iter().filter_map(|number| {
-            let machine = format!("n{number} (disk {})", self.servers.disk(number)?.id);
-            Some((machine, MonitoredProcess::Server(self.servers.server(number)?)))
+            let disk = self.servers.disk(number)?;
+            let machine = format!("n{number} (disk {})", disk.id);
+            Some((machine, MonitoredProcess::Server(self.servers.server(number)?, disk)))
         });
         let clients = self.agents.numbers().filter_map(|number| {
             let agent = self.agents.agent(number)?;
@@ -188,7 +190,7 @@ impl DnsMonitor {
 
     fn update_expectations_after_query_round(&self, machine: &str, target: &MonitoredProcess) {
         let has_all = match target {
-            MonitoredProcess::Server(_) => self.is_expected_to_resolve(machine, FIXED_SERVICE),
+            MonitoredProcess::Server(..) => self.is_expected_to_resolve(machine, FIXED_SERVICE),
             MonitoredProcess::Client(agent) => {
                 agent.cache.prefetch_state() == PrefetchState::Complete
             }
@@ -198,6 +200,10 @@ impl DnsMonitor {
             for service in (0..COLD_SERVICES).map(rarely_queried_service_name) {
                 rounds_cached.entry((machine.to_owned(), service)).or_default();
             }
+        }
+        // A server applies what the majority has stored, even if its own disk takes no writes.
+        if matches!(target, MonitoredProcess::Server(_, disk) if !disk.completes_writes()) {
+            return;
         }
         rounds_cached
             .iter_mut()
@@ -212,7 +218,7 @@ impl MonitoredProcess {
     async fn query(&self, service: &str) -> Option<Result<(), String>> {
         let name = format!("{service}.service.consul");
         let handle = match self {
-            Self::Server(server) => &server.handle,
+            Self::Server(server, _) => &server.handle,
             Self::Client(agent) => &agent.handle,
         };
         let reply = handle.run_in_process(handle.agent.query_dns(&name, "A")).await?;

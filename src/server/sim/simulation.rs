@@ -315,7 +315,7 @@ impl Simulation {
     ) {
         let catalog = self.check_server_catalogs_match(report).await;
         let violations = &mut report.violations;
-        violations.extend(self.await_cache_convergence().await.err());
+        violations.extend(self.await_cache_convergence(script).await.err());
         let deadline = deadline.max(Instant::now() + CACHE_LAG_MAX);
         if 0 < script.agents {
             let services = [&[STEADY_SERVICE], &CHURNED_SERVICES[..]].concat();
