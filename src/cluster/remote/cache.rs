@@ -254,7 +254,8 @@ impl CatalogCache {
     }
 
     /// Returns whether a server that has a leader is keeping the cache current.
-    pub(super) fn is_confirmed(&self) -> bool {
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
         self.shared.state.lock().contact.is_connected()
     }
 

@@ -127,8 +127,7 @@ impl Simulation {
     }
 
     fn is_disconnected(&self, number: u8) -> bool {
-        let agent = self.agents.agent(number);
-        agent.is_some_and(|agent| !agent.cache.time_since_last_confirmation().is_zero())
+        self.agents.agent(number).is_some_and(|agent| !agent.cache.is_confirmed())
     }
 
     /// Returns whether a client agent still sends its RPCs to a server that is no longer a member
