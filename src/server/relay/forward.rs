@@ -167,15 +167,10 @@ impl<D: Dialer> ServerRelayInner<D> {
     ) -> Result<RequestPermit, RelayError> {
         let acquire = async {
             loop {
-                let server = self.route.wait_for_server().await;
-                match self.connections.acquire_permit(server).await {
+                match self.connections.acquire_permit(&self.route).await {
                     Ok(permit) => return Ok(permit),
                     Err(AcquirePermitError::Full) => return Err(RelayError::Busy),
-                    Err(AcquirePermitError::Unreachable(reason)) => {
-                        tracing::debug!(%server, reason, "cannot forward requests to a server");
-                        self.route.fail_over(server);
-                        sleep(RETRY_DELAY).await;
-                    }
+                    Err(AcquirePermitError::Unreachable) => sleep(RETRY_DELAY).await,
                 }
             }
         };

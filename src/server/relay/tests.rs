@@ -280,6 +280,34 @@ async fn frozen_server_causes_failover() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn concurrent_requests_try_a_silent_server_only_once() {
+    let servers = [leader_server(), leader_server()];
+    let harness = RelayHarness::new(servers.iter().map(|it| it.router.clone() as _).collect());
+    harness.network.cut_link(1);
+    let started = Instant::now();
+    for response in join_all((0..20).map(|key| put_key(&harness, key))).await {
+        assert!(response.ends_with("\ntrue"), "{response}");
+    }
+    assert!(started.elapsed() < Duration::from_secs(1), "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn request_stops_connecting_to_an_address_that_is_no_longer_a_server() {
+    let (_server, harness) = RelayHarness::with_one_server();
+    harness.network.cut_link(9);
+    harness.route.set_servers(&[server_address(9)]);
+    let moves = async {
+        // By now, the timeout of an attempt has grown to several seconds.
+        sleep(Duration::from_secs(4)).await;
+        harness.route.set_servers(&[server_address(1)]);
+        Instant::now()
+    };
+    let (response, moved) = tokio::join!(put_key(&harness, 1), moves);
+    assert!(response.ends_with("\ntrue"), "{response}");
+    assert!(moved.elapsed() < Duration::from_millis(500), "{:?}", moved.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn cached_read_of_a_recovered_datacenter_does_not_wait_for_its_old_index() {
     let lost = leader_server();
     let recovered = leader_server();

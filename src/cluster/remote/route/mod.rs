@@ -25,7 +25,8 @@ pub struct ServerRoute {
 
 struct ServerRouteInner {
     state: Mutex<RouteState>,
-    current: watch::Sender<Option<SocketAddr>>,
+    /// A copy of [`RouteState::servers`], for the tasks that wait for a change.
+    servers: watch::Sender<Vec<SocketAddr>>,
     /// Is notified of each failed call.
     failures: Notify,
 }
@@ -66,8 +67,8 @@ impl ServerRoute {
             rng: fastrand::Rng::with_seed(seed),
         };
         let state = Mutex::new(state);
-        let current = watch::channel(None).0;
-        Self { shared: Arc::new(ServerRouteInner { state, current, failures: Notify::new() }) }
+        let servers = watch::Sender::default();
+        Self { shared: Arc::new(ServerRouteInner { state, servers, failures: Notify::new() }) }
     }
 
     /// Replaces the server list. The current server stays selected if it is in the new list.
@@ -211,8 +212,8 @@ impl ServerRoute {
 
     /// Returns the current server, waiting until one is known.
     pub async fn wait_for_server(&self) -> SocketAddr {
-        let mut current = self.shared.current.subscribe();
-        let known = current.wait_for(Option::is_some).await.ok().and_then(|server| *server);
+        let mut servers = self.shared.servers.subscribe();
+        let known = servers.wait_for(|it| !it.is_empty()).await.ok().map(|it| it[0]);
         match known {
             Some(server) => server,
             // Unreachable: `self` owns the sender, so the channel cannot close.
@@ -220,10 +221,16 @@ impl ServerRoute {
         }
     }
 
+    /// Waits until the server list no longer contains `server`.
+    pub async fn wait_for_removal(&self, server: SocketAddr) {
+        // `self` owns the sender, so the channel cannot close.
+        let _ = self.shared.servers.subscribe().wait_for(|it| !it.contains(&server)).await;
+    }
+
     /// Returns the current server, or `None` if no server is known.
     #[must_use]
     pub fn current(&self) -> Option<SocketAddr> {
-        *self.shared.current.borrow()
+        self.shared.servers.borrow().first().copied()
     }
 
     fn update_state(&self, update: impl FnOnce(&mut RouteState)) {
@@ -235,8 +242,9 @@ impl ServerRoute {
         } else {
             state.all_lost_since.get_or_insert_with(Instant::now);
         }
-        let first = state.servers.first().copied();
-        self.shared.current.send_if_modified(|current| std::mem::replace(current, first) != first);
+        if *self.shared.servers.borrow() != state.servers {
+            self.shared.servers.send_replace(state.servers.clone());
+        }
     }
 }
 
