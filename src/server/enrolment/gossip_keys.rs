@@ -35,9 +35,9 @@ use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::MachineRejection;
 use crate::cluster::{ClusterContext, ClusterService};
 use crate::enrolment::issuer::{refused, unavailable};
+use crate::enrolment::stagger::StaggeredRequests;
 use crate::enrolment::{
-    CertificateError, CertificateIssuer, REQUEST_STAGGER, UNKNOWN_MACHINE, other_servers,
-    send_request,
+    CertificateError, CertificateIssuer, UNKNOWN_MACHINE, other_servers, send_request,
 };
 
 /// The JSON request on the enrolment lane. The client certificate authenticates it.
@@ -198,13 +198,12 @@ impl GossipKeyFetcher {
     async fn fetch(&self) -> Option<Vec<GossipKey>> {
         let cluster = self.backend.cluster_id();
         let request = &GossipKeysRequest { gossip_keys_for: self.node.clone(), cluster };
-        let ask = async |(turn, server): (u32, SocketAddr)| {
-            sleep(REQUEST_STAGGER * turn).await;
+        let ask = |server| {
             let trust = ServerTrust::Mutual(&self.dialer.tls);
-            send_request::<Vec<GossipKey>>(server, &self.dialer, trust, request).await
+            send_request::<Vec<GossipKey>>(server, &self.dialer, trust, request)
         };
-        let mut responses: FuturesUnordered<_> = (0..).zip(self.servers()).map(ask).collect();
-        while let Some(response) = responses.next().await {
+        let mut requests = StaggeredRequests::new();
+        while let Some((_, response)) = requests.next(|| self.servers(), ask).await {
             match response {
                 Ok(keys) => return Some(keys),
                 Err(reason) => tracing::debug!(%reason, "cannot fetch the gossip keys"),

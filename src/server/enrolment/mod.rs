@@ -26,6 +26,8 @@ mod gossip_keys;
 
 mod recovered;
 
+mod stagger;
+
 #[cfg(test)]
 mod tests;
 
@@ -259,6 +261,3 @@ fn build_agent_token(node: &NodeName, datacenter: &Datacenter, secret: TokenSecr
 
 /// The reason with which a server declines to renew a stranger's certificate.
 const UNKNOWN_MACHINE: &str = "this server does not know the machine";
-
-/// The delay after which an agent also sends its request to the next server.
-const REQUEST_STAGGER: Duration = Duration::from_millis(200);

@@ -1,12 +1,10 @@
 //! Keeps this agent's certificate and its trust in the cluster CA current.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lictor_base::durable;
 use lictor_base::model::cluster::enrolment::{AgentCredentials, IssuedCertificate};
 use lictor_base::model::config::tls::Issuance;
@@ -32,9 +30,10 @@ use crate::cluster::ClusterContext;
 use crate::cluster::pool::PoolHandle;
 use crate::cluster::unavailability::MachineRejection;
 use crate::enrolment::first_start::load_or_create_key;
+use crate::enrolment::stagger::StaggeredRequests;
 use crate::enrolment::{
-    CertificateIssuer, CertificateRequest, REQUEST_STAGGER, RequestProof, accept_certificate,
-    build_agent_token, live_servers, other_servers, request_certificate, save_credentials,
+    CertificateIssuer, CertificateRequest, RequestProof, accept_certificate, build_agent_token,
+    live_servers, other_servers, request_certificate, save_credentials,
 };
 use crate::{ServerError, clock};
 
@@ -313,29 +312,12 @@ impl CertificateRenewer {
             if self.issuance == Issuance::Enrolled { self.generation() } else { 0 };
         let tls = self.tls.clone();
         let dialer = self.catalog.dialer.clone();
-        let tls = &tls;
-        let dialer = &dialer;
-        let request = &request;
-        // The requests overlap, because each unreachable server would otherwise cost a timeout.
-        let mut responses = FuturesUnordered::new();
-        let mut asked = BTreeSet::new();
-        let mut members = self.members.clone();
+        let list_servers = || other_servers(&self.members, self.credentials.as_ref());
+        let ask =
+            |server| request_certificate(server, &dialer, ServerTrust::Configured(&tls), &request);
+        let mut requests = StaggeredRequests::new();
         let mut unknown_count = 0;
-        loop {
-            let servers = other_servers(&self.members, self.credentials.as_ref());
-            let servers = servers.into_iter().filter(|it| asked.insert(*it));
-            responses.extend((0..).zip(servers).map(|(turn, server)| async move {
-                sleep(REQUEST_STAGGER * turn).await;
-                let trust = ServerTrust::Configured(tls);
-                (server, request_certificate(server, dialer, trust, request).await)
-            }));
-            let next = tokio::select! {
-                biased;
-                next = responses.next() => next,
-                // After a restart, gossip may find that the stored addresses are outdated.
-                () = members.changed() => continue,
-            };
-            let Some((server, response)) = next else { break };
+        while let Some((server, response)) = requests.next(list_servers, ask).await {
             match response {
                 Ok(grant)
                     if grant.is_from_leader || generation_min <= grant.certificate.generation =>
@@ -356,7 +338,7 @@ impl CertificateRenewer {
             }
         }
         // A single server may just lag behind the enrolment.
-        if result.is_err() && asked.len() / 2 < unknown_count {
+        if result.is_err() && requests.server_count() / 2 < unknown_count {
             self.report(MachineRejection::Unknown);
         }
         result

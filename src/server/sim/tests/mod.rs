@@ -143,7 +143,8 @@ mod scripts {
         rolled_back_follower standby_returns_during_the_wait
         backups_of_different_times cloned_agent cloned_server cut_off_read_replica import_over_narrow_link
         large_packets_lost own_call_from_a_former_address rehearsal_before_a_reboot
-        handshake_under_packet_loss restart_after_a_disk_failure
+        handshake_under_packet_loss requests_at_former_addresses restart_after_a_disk_failure
+        rotation_after_all_have_moved
     }
 }
 
