@@ -47,7 +47,7 @@ impl<D: Dialer> ServerRelay<D> {
         metrics::counter!("consul.client.rpc.failed").increment(0);
         let hold_timeout = hold_timeout.max(HOLD_TIMEOUT_MIN);
         Self(Arc::new(ServerRelayInner {
-            connections: RelayConnectionPool::new(dialer),
+            connections: RelayConnectionPool::new(dialer, route.clone()),
             route,
             hold_timeout,
             stop,
@@ -167,7 +167,7 @@ impl<D: Dialer> ServerRelayInner<D> {
     ) -> Result<RequestPermit, RelayError> {
         let acquire = async {
             loop {
-                match self.connections.acquire_permit(&self.route).await {
+                match self.connections.acquire_permit().await {
                     Ok(permit) => return Ok(permit),
                     Err(AcquirePermitError::Full) => return Err(RelayError::Busy),
                     Err(AcquirePermitError::Unreachable) => sleep(RETRY_DELAY).await,

@@ -292,6 +292,28 @@ async fn concurrent_requests_try_a_silent_server_only_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn backlog_of_expiring_requests_does_not_prevent_a_failover() {
+    for returning in [1, 2] {
+        let servers = [leader_server(), leader_server()];
+        let harness = &RelayHarness::new(servers.iter().map(|it| it.router.clone() as _).collect());
+        harness.network.cut_link(1);
+        harness.network.cut_link(2);
+        let requests = (0..30).map(|second| async move {
+            sleep(Duration::from_secs(second.into())).await;
+            put_key(harness, second).await
+        });
+        let returns = async {
+            sleep(Duration::from_secs(15)).await;
+            harness.network.restore_link(returning);
+        };
+        let (responses, ()) = tokio::join!(join_all(requests), returns);
+        for response in &responses[15..] {
+            assert!(response.ends_with("\ntrue"), "server {returning}: {response}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn request_stops_connecting_to_an_address_that_is_no_longer_a_server() {
     let (_server, harness) = RelayHarness::with_one_server();
     harness.network.cut_link(9);

@@ -213,7 +213,8 @@ impl ServerRoute {
     /// Returns the current server, waiting until one is known.
     pub async fn wait_for_server(&self) -> SocketAddr {
         let mut servers = self.shared.servers.subscribe();
-        let known = servers.wait_for(|it| !it.is_empty()).await.ok().map(|it| it[0]);
+        let known =
+            servers.wait_for(|it| !it.is_empty()).await.ok().and_then(|it| it.first().copied());
         match known {
             Some(server) => server,
             // Unreachable: `self` owns the sender, so the channel cannot close.
